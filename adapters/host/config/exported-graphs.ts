@@ -4,6 +4,7 @@ import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { isPlainObject } from "../../../src/run/request/field-validators.ts";
 import { packageVersion } from "../../../src/util/package-version.ts";
+import { readAppTaskDefaults } from "./app-task-defaults.ts";
 
 export interface ExportedGraph {
   readonly plan: Plan;
@@ -16,7 +17,11 @@ export type Graphs = readonly GraphOrAgent[] | Readonly<Record<string, unknown>>
 
 /** Returns the plans of all exported graphs. Throws `InvalidArgument` if there are none or two share a name. */
 export function collectPlans(graphs: Graphs, field = "graphs"): Plan[] {
-  return collectGraphs(graphs, field).map(({ plan }) => plan);
+  const copies = [...candidates(graphs)].filter(readAppTaskDefaults);
+  return collectGraphs(graphs, field).map(({ plan }) => {
+    const appTaskDefaults = readAppTaskDefaults(copies.find((copy) => graphOf(copy)?.plan === plan));
+    return appTaskDefaults ? { ...plan, appTaskDefaults } : plan;
+  });
 }
 
 /** Like `collectPlans`, but returns the compiled graphs. */

@@ -1,10 +1,9 @@
 /** Node types and options, and their validation. */
+import { checkSharedLimit, type SharedModelLimit } from "../policy/rate-limit/limit-policy.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { type CachePolicy, checkCache } from "../policy/cache.ts";
 import { type BreakerPolicy, checkBreaker } from "../policy/circuit-breaker.ts";
 import type { NodeErrorInfo } from "../policy/node-error-info.ts";
-import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
-import { checkLimit } from "../policy/rate-limit/limit-policy.ts";
 import { checkRetry, type RetryPolicy } from "../policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../policy/timeout.ts";
 import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } from "./compiler/graph-draft.ts";
@@ -74,8 +73,11 @@ export interface NodeOptions<S extends ChannelSpec = ChannelSpec, Context = Sett
   subgraphs?: readonly Nestable[];
   /** Rejects calls for a while after repeated failures. */
   circuitBreaker?: BreakerPolicy;
-  /** A rate limit shared by all processes on the store. Each attempt waits for capacity. */
-  sharedLimit?: LimitPolicy;
+  /**
+   * A rate limit shared by all processes on the store, or a function that selects one. Each attempt waits for capacity. A workflow
+   * does not count again when it wakes.
+   */
+  sharedLimit?: SharedModelLimit;
   /** Free-form annotations for documentation and diagrams. */
   metadata?: Readonly<Record<string, unknown>>;
 }
@@ -138,7 +140,7 @@ export function parseNodePolicies(name: string, options: NodeOptions): PolicyDra
     for (const policy of retry ?? []) checkRetry("retryPolicy", policy);
     if (cachePolicy !== undefined && typeof cachePolicy !== "boolean") checkCache("cachePolicy", cachePolicy);
     if (circuitBreaker !== undefined) checkBreaker("circuitBreaker", circuitBreaker);
-    if (sharedLimit !== undefined) checkLimit("sharedLimit", sharedLimit);
+    checkSharedLimit(sharedLimit, "sharedLimit");
     if (errorHandler !== undefined && typeof errorHandler !== "function")
       throw invalid("errorHandler", "must be a function");
     return {

@@ -3,6 +3,7 @@
  * at first: a new call, in a part of the function that has run before. So the call is held until the replay has reached the finished
  * calls that are still missing. If it does not, the run halts.
  */
+import { limitTaskName } from "../graph/nodes/durable-task-options.ts";
 import type { AgentmaticError } from "../../errors.ts";
 import type { StoredCall } from "../records/calls/stored-call.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
@@ -182,6 +183,7 @@ export class ReplacedCalls {
 /** Whether a graph around the call lists it in `addedTasks`. */
 export function isListedAsAdded(attempt: TaskAttempt, request: CallRequest): boolean {
   const listed = describeAddedCall(request).name;
+  if (listed === limitTaskName) return true;
   for (let each: TaskAttempt | undefined = attempt; each; each = each.outer)
     if (each.options.location.plan.addedTasks?.has(listed)) return true;
   return false;

@@ -28,6 +28,10 @@ export function tagCallError(thrown: unknown, name: string): unknown {
   return thrown;
 }
 
+export function isCallError(thrown: unknown): boolean {
+  return isObject(thrown) && callNamesByError.has(thrown);
+}
+
 const hintsByError: WeakMap<object, string> = new WeakMap();
 
 /** Adds advice to the message of the node's error, without changing the error that the function has thrown. */

@@ -26,7 +26,7 @@ import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rat
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model-turn/model-settings.ts";
 import type { Conversation, PrepareStep, StepInfo, SystemPrompt } from "./model-turn/prepare-step.ts";
 import { type AgentState, agentNodes, type ReactAgentOptions } from "./react-agent.ts";
-import { checkSharedLimit, type SharedModelLimit } from "./shared-rate-limit.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../../engine/policy/rate-limit/limit-policy.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";

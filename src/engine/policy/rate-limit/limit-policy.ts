@@ -20,11 +20,32 @@ export interface LimitPolicy {
   readonly requests?: RateLimit;
   /** Limits model input and output tokens. Usage is known only after a call, so any excess delays later calls. */
   readonly tokens?: RateLimit;
-  /** The maximum wait for capacity in milliseconds, within the run's deadline. Default 300,000. */
+  /** The maximum wait for capacity in milliseconds, within the run's deadline. With 0, a call fails if there is none. Default 300,000. */
   readonly maxWaitMs?: number;
 }
 
+/** A fixed rate limit, or a function that selects one for each call, such as one limit per customer. */
+export type SharedModelLimit = LimitPolicy | ((context: LimitContext) => LimitPolicy);
+
+/** The members of `ctx` from which a function selects a limit. */
+export interface LimitContext {
+  readonly runId: string;
+  readonly threadId: string;
+  readonly context: Readonly<Record<string, unknown>>;
+}
+
 const names: OptionNames<LimitPolicy> = { name: true, requests: true, tokens: true, maxWaitMs: true };
+
+export function checkSharedLimit(limit: SharedModelLimit | undefined, field: string): void {
+  if (limit !== undefined && typeof limit !== "function") checkLimit(field, limit);
+}
+
+export function selectLimit(limit: SharedModelLimit, context: LimitContext): LimitPolicy {
+  if (typeof limit !== "function") return limit;
+  const selected = limit(context);
+  checkLimit("sharedLimit", selected);
+  return selected;
+}
 
 export function checkLimit(field: string, policy: unknown): asserts policy is LimitPolicy {
   if (!isObject(policy))
@@ -37,7 +58,7 @@ export function checkLimit(field: string, policy: unknown): asserts policy is Li
     throw invalid(field, "must set `requests` or `tokens`, such as requests: { perMinute: 60 }");
   checkRate(`${field}.requests`, requests);
   checkRate(`${field}.tokens`, tokens);
-  checkMs(`${field}.maxWaitMs`, maxWaitMs);
+  if (maxWaitMs !== 0) checkMs(`${field}.maxWaitMs`, maxWaitMs);
 }
 
 /** Returns the key of the store document that holds the limit's token buckets. */

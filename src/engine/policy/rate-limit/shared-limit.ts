@@ -78,6 +78,7 @@ export class SharedLimit {
   #version: string | null | undefined;
   #running = false;
   #isPaused = false;
+  #isStoreFailing = false;
   /** The moving average of tokens per call. `#tokenDebt` is the usage in excess of the reservations. */
   #tokensPerCall = initialTokenEstimate;
   #tokenDebt = 0;
@@ -167,7 +168,7 @@ export class SharedLimit {
           await this.#pause(waitMs + withJitter(Math.min(waitMs, this.#batchWindowMs / 4), this.#ports.random, [0, 1]));
           this.#version = undefined;
         } else await this.#reserveBatch(nowMs);
-        tries = 0;
+        [tries, this.#isStoreFailing] = [0, false];
       } catch (thrown) {
         const error = AgentmaticError.from(thrown);
         if (isClosedStoreError(error)) throw error;
@@ -175,6 +176,7 @@ export class SharedLimit {
         this.#version = undefined;
         // Without waiters `#pause` returns at once, so retrying would spin. The next reservation pays the token debt.
         if (this.#waiters.size === 0 && error.code !== "Conflict") return;
+        this.#isStoreFailing = error.code !== "Conflict";
         await this.#pause(backoffDelayMs(storeBackoff, tries++, this.#ports.random));
       }
     }
@@ -266,7 +268,8 @@ export class SharedLimit {
     for (const waiter of this.#waiters) {
       position++;
       const { slot } = waiter;
-      if (slot && runsAhead.size - Number(runsAhead.has(slot)) >= Math.max(1, slot.workerSlots())) {
+      const mayQueue = this.#policy.maxWaitMs !== 0;
+      if (mayQueue && slot && runsAhead.size - Number(runsAhead.has(slot)) >= Math.max(1, slot.workerSlots())) {
         waiter.onQueued?.(waiter.startMs);
         waiter.startMs = nowMs;
         continue;
@@ -276,7 +279,9 @@ export class SharedLimit {
         const needed = (position - 1) * this.#costOf(kind) + 1;
         readyMs = Math.max(readyMs, nowMs + (needed - bucket.at(nowMs)) * bucket.refillMs);
       }
-      if (readyMs < this.#waitEndMs(waiter)) {
+      // A call that may not wait still gets the capacity that is there, although the next write may be a moment away.
+      const isAvailable = this.#policy.maxWaitMs === 0 && readyMs === nowMs && !this.#isStoreFailing;
+      if (isAvailable || readyMs < this.#waitEndMs(waiter)) {
         if (slot) runsAhead.add(slot);
         continue;
       }

@@ -13,7 +13,7 @@ import { type CallSettings, callSettingNames, readCallSettings } from "../model/
 import type { Download } from "../model/files/resolve-files.ts";
 import { type AlternativeModel, readFallbacks, toStepTimeout } from "../model/retry/fallback-models.ts";
 import { checkRateLimit, type RateLimitPolicy } from "../model/retry/provider-rate-limit.ts";
-import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
 import { checkBudgetOption } from "../usage/budget.ts";
 import { checkPrice, type Price } from "../usage/token-usage.ts";

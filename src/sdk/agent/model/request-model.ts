@@ -7,7 +7,7 @@ import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { unwrapBlockedRequest } from "../../../run/residency/outbound/check-request.ts";
 import { noSpan } from "../../../run/telemetry/tracing/tracing-interface.ts";
 import { withoutClientKeys } from "../../../util/client-keys.ts";
-import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
+import { selectLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 import { addUsage, type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
 import { AdaptedRequest, type ModelRequest } from "./adapt-request.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
@@ -81,7 +81,7 @@ export async function requestModel(
   let total: Usage | undefined;
   for (;;) {
     try {
-      const permit = sharedLimit && (await acquirePermit(sharedLimit, context));
+      const permit = sharedLimit && (await context.limit(selectLimit(sharedLimit, context)));
       const span = startModelSpan(model, streams, context);
       const result = await (span === noSpan
         ? send()

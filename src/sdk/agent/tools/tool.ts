@@ -16,7 +16,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../..
 import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
-import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 
 /** What every caller of a tool provides, including a test that calls `execute` directly. See {@link ToolRunContext}. */
 export interface ToolContext
