@@ -6,7 +6,7 @@ import { storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.t
 import { formatAddress, isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import { invalid } from "../../src/errors.ts";
 import { readDefaultRule } from "../../src/run/residency/environment-settings.ts";
-import { HostRegions } from "../../src/run/residency/outbound/host-regions.ts";
+import { HostRegions, transferSuffix } from "../../src/run/residency/outbound/host-regions.ts";
 import { outboundSettings } from "../../src/run/residency/outbound/outbound-settings.ts";
 import { resolvePinnedRule, unknownLocationAdvice } from "../../src/run/residency/outbound/pinned-rule.ts";
 import { globalEndpoints } from "../../src/run/residency/outbound/provider-routing.ts";
@@ -64,7 +64,7 @@ function listOwnHosts({ store, allow = "" }: Flags): readonly string[] {
 
 function buildAllowList(hosts: HostRegions, rule: ResidencyRule, own: readonly string[]): AllowList {
   const regions = new Map(hosts.entries);
-  const isInside = (host: string) => allowsRegion(rule, regions.get(host) ?? "");
+  const isInside = (host: string) => hosts.transfers.has(host) || allowsRegion(rule, regions.get(host) ?? "");
   const inside = [...regions.keys()].filter(isInside);
   const outside = [...new Set([...regions.keys(), ...globalEndpoints.keys()])].filter((host) => !isInside(host));
   return {
@@ -94,12 +94,11 @@ function toChartValues({ allowed, denied }: AllowList, flags: Flags): object {
     const problem = `has an entry inside the rule that also covers ${denied.join(", ")}`;
     throw invalid("AGENTMATIC_HOST_REGIONS", `${problem}. A network policy has no exceptions, so list each host.`);
   }
+  const { entries, transfers } = outboundSettings().hosts;
   const egress = {
     enabled: true,
     residency: readDefaultRule(flags.residency)?.regions.join() ?? "",
-    hostRegions: outboundSettings()
-      .hosts.entries.map((entry) => entry.join("="))
-      .join(),
+    hostRegions: entries.map(([host, region]) => `${host}=${region}${transfers.has(host) ? transferSuffix : ""}`).join(),
     // A network policy does not apply within a pod.
     hosts: allowed.filter((host) => !isLoopback(splitPort(host)[0].replace(/^\[|\]$/g, ""))),
   };

@@ -104,20 +104,24 @@ export function defineAudit(audit: Command): void {
         const output = outputFor(command);
         const problems: string[] = [];
         const runsByMode = new Map<GuardMode, number>();
+        const transferred: { readonly host: string; readonly region: string }[] = [];
         let runs = 0;
         for await (const finding of auditRuns(store, since, key)) {
           runs++;
           const mode = guardModeOf(finding);
           if (mode) runsByMode.set(mode, (runsByMode.get(mode) ?? 0) + 1);
           problems.push(...formatProblems(finding));
+          transferred.push(...(finding.transfers ?? []));
           const { entries: _entries, ...summary } = finding;
           output.print(summary, () => formatFinding(finding));
         }
         const unseen = [...runsByMode].map(([guard, count]) => ({ guard, runs: count, what: listBlindSpots(guard) }));
-        output.print({ runs, problems: problems.length, ...(unseen.length > 0 && { unseen }) }, () => {
+        const transfers = [...Map.groupBy(transferred, formatTransfer).values()].map((same) => ({ ...same[0]!, runs: same.length }));
+        output.print({ runs, problems: problems.length, ...(transfers.length > 0 && { transfers }), ...(unseen.length > 0 && { unseen }) }, () => {
           const total = `${formatCount(runs, "run")} with a residency rule, ${formatCount(problems.length, "problem")} in what was recorded`;
           const limits = unseen.map((each) => formatUnseen(each.guard, each.runs === runs ? "all" : each.runs));
-          return [...problems, total, ...limits].join("\n");
+          const approved = transfers.map((each) => `APPROVED TRANSFER to ${formatTransfer(each)}: ${formatCount(each.runs, "run")}`);
+          return [...problems, total, ...approved, ...limits].join("\n");
         });
         if (problems.length > 0) process.exitCode = 1;
       });
@@ -143,13 +147,18 @@ async function withStoreAndAuditKey(
   await withConfiguredStore(options, (store) => work(store, key));
 }
 
-function formatFinding({ runId, status, regions, hosts, handoffs, refusals }: AuditFinding): string {
+function formatFinding({ runId, status, regions, hosts, transfers, handoffs, refusals }: AuditFinding): string {
   const more = [
     ...(handoffs > 0 ? [`${handoffs} hand-offs`] : []),
     ...(refusals > 0 ? [formatCount(refusals, "rejection")] : []),
     ...(hosts ? [`contacted ${hosts.join(", ")}`] : []),
+    ...(transfers ? [`transferred to ${transfers.map(formatTransfer).join(", ")}`] : []),
   ];
   return [runId, status, regions.join(", ") || "on no worker", ...more].join("  ");
+}
+
+function formatTransfer({ host, region }: { readonly host: string; readonly region: string }): string {
+  return `${host} in ${region || "no known region"}`;
 }
 
 /** Undefined for a run that no worker executed. */

@@ -42,6 +42,8 @@ export interface AuditFinding {
   readonly regions: readonly string[];
   /** The hosts that the run sent requests to while the outbound guard was on. Absent if there were none. */
   readonly hosts?: readonly string[];
+  /** The approved hosts outside its rule that the run sent requests to. Absent if there were none. */
+  readonly transfers?: readonly { readonly host: string; readonly region: string }[];
   /** The outbound guard's weakest mode among the run's attempts. Absent if an attempt recorded none, or if there was none. */
   readonly guard?: GuardMode;
   readonly handoffs: number;
@@ -203,6 +205,7 @@ function buildFinding(
   const regions = [...new Set(all("claimed").map(({ region }) => region))];
   const [handoffs, refusals] = [all("handed-off").length, all("refused").length + all("blocked").length];
   const hosts = [...new Set([...all("contacted"), ...all("reported")].map(({ reason }) => reason))];
+  const transferred = new Map(all("transferred").map(({ reason: host, region }) => [`${host} ${region}`, { host, region }]));
   const guard = guardModes.find((mode) => all("claimed").some(({ reason }) => reason === claimReason(mode))) ?? "off";
   const problems = found.map(({ message }) => message);
   const reasons = found.map(({ reason }) => reason);
@@ -211,6 +214,7 @@ function buildFinding(
     status: record?.state.status ?? "gone",
     regions,
     ...(hosts.length > 0 && { hosts }),
+    ...(transferred.size > 0 && { transfers: [...transferred.values()] }),
     ...(guard !== "off" && { guard }),
     handoffs,
     refusals,

@@ -5,7 +5,7 @@ import { readProperty } from "../../../util/read-property.ts";
 import { ambientRun } from "../ambient-run.ts";
 import { checkAndRecordRequest } from "../outbound/check-request.ts";
 import { findClientEndpoint } from "../outbound/client-endpoint.ts";
-import { describeHostDeclaration, isGuardEnforced, outboundSettings } from "../outbound/outbound-settings.ts";
+import { describeHostDeclaration, isGuardEnforced, mayTransferTo, outboundSettings } from "../outbound/outbound-settings.ts";
 import { hidesRouting, routedZoneOfModel } from "../outbound/provider-routing.ts";
 import { recordOutboundEvent } from "../outbound/record-outbound-event.ts";
 
@@ -60,6 +60,8 @@ export async function checkLangChainModel(
   const assumed = isEnforced && !declared ? findDefaultEndpoint(className) : undefined;
   const url = findClientEndpoint(kwargs) ?? assumed;
   const usesHost = !hidesRouting(name);
+  // Not every provider's client sends through an API that the guard sees, so the transfer is recorded here.
+  if (usesHost && mayTransferTo(url)) return await checkAndRecordRequest(url!);
   if (usesHost && !url && !declared && isEnforced && fetchProviders.includes(metadata.ls_provider)) return;
   // The guard would block the request anyway, but LangChain retries what the provider's client reports as a network error.
   if (url && isEnforced && hosts.regionOf(url) === undefined) await checkAndRecordRequest(url);

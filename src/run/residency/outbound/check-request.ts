@@ -84,11 +84,13 @@ function decide(url: URL, run: AmbientRun | undefined): RequestDecision {
   const { hosts, guard } = outboundSettings();
   const hostRegion =
     hosts.regionOf(url) ?? ambientRun()?.declared?.region ?? (run && isParentServer(url) ? run.region : "");
-  const ofProcess = findViolation(guard === "pinned" ? pinnedRule() : undefined, url, hostRegion);
-  const violation = findViolation(run?.residency, url, hostRegion) ?? ofProcess;
+  const isApproved = hosts.isApprovedTransfer(url);
+  const ofProcess = findViolation(guard === "pinned" ? pinnedRule() : undefined, url, hostRegion, isApproved);
+  const violation = findViolation(run?.residency, url, hostRegion, isApproved) ?? ofProcess;
   const contact = { target: url.host, region: violation?.region ?? hostRegion };
   const record = (event: OutboundContact["event"]) => run && recordOutboundEvent(run, { ...contact, event });
-  if (!violation) return { recorded: record("contacted") };
+  const isTransfer = isApproved && run?.residency && !allowsRegion(run.residency, hostRegion);
+  if (!violation) return { recorded: record(isTransfer ? "transferred" : "contacted") };
   if (guard === "report") return { recorded: record("reported") };
 
   const recorded = record("blocked");
@@ -98,11 +100,13 @@ function decide(url: URL, run: AmbientRun | undefined): RequestDecision {
   return { recorded, error };
 }
 
-function findViolation(rule: ResidencyRule | undefined, url: URL, hostRegion: string): Violation | undefined {
+/** An approval covers the host's declared region, and no other to which its provider routes. */
+function findViolation(rule: ResidencyRule | undefined, url: URL, hostRegion: string, isApproved: boolean): Violation | undefined {
   if (!rule) return undefined;
-  if (!allowsRegion(rule, hostRegion)) return { rule, region: hostRegion, isRouted: false };
+  const allowed = isApproved ? { regions: [...rule.regions, hostRegion] } : rule;
+  if (!allowsRegion(allowed, hostRegion)) return { rule, region: hostRegion, isRouted: false };
   const routedZone = routedZoneOfUrl(url);
-  return routedZone && !allowsRegion(rule, routedZone) ? { rule, region: routedZone, isRouted: true } : undefined;
+  return routedZone && !allowsRegion(allowed, routedZone) ? { rule, region: routedZone, isRouted: true } : undefined;
 }
 
 function createRefusal(

@@ -3,7 +3,7 @@
  * libraries have no common API for this. A client that is not recognized has no region, which every rule excludes.
  */
 import { readProperty } from "../../../util/read-property.ts";
-import { outboundSettings } from "./outbound-settings.ts";
+import { mayTransferTo, outboundSettings } from "./outbound-settings.ts";
 import { routedZoneOfModel, routedZoneOfUrl } from "./provider-routing.ts";
 
 /** Where clients keep their connection settings: the AI SDK, LangChain (three spellings) and the MCP SDK. */
@@ -21,6 +21,11 @@ export function findClientEndpoint(client: unknown): URL | undefined {
 export function findClientRegion(client: unknown): string | undefined {
   const url = findClientEndpoint(client);
   return url && outboundSettings().hosts.regionOf(url);
+}
+
+/** Whether the client's host is an approved transfer. The outbound guard then checks and records each request. */
+export function isTransferClient(client: unknown): boolean {
+  return mayTransferTo(findClientEndpoint(client));
 }
 
 /** Returns the zone, or `global`, over which a model's provider spreads its calls, whichever region receives them. */

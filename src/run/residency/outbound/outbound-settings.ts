@@ -8,7 +8,7 @@ import { isWorkerWithRule } from "./pinned-rule.ts";
 
 /** Options for `configureOutbound`. */
 export interface OutboundOptions {
-  /** Maps `host`, `host:port` or `*.domain` to a region or a zone. Default: `AGENTMATIC_HOST_REGIONS`. */
+  /** Maps `host`, `host:port` or `*.domain` to a region or a zone, or to an approved transfer such as `us:transfer`. Default: `AGENTMATIC_HOST_REGIONS`. */
   readonly hosts?: HostRegionTable | undefined;
   /**
    * What happens to a run's request to a host that is undeclared or outside its residency rule: `enforce` fails it, and
@@ -66,6 +66,15 @@ function givenSettings(): GivenSettings {
 export function isGuardEnforced(): boolean {
   const { guard } = outboundSettings();
   return guard === "enforce" || guard === "pinned";
+}
+
+/**
+ * Whether a client may send to the URL although a rule excludes its region. Only the guard records a transfer, so without it there
+ * is none.
+ */
+export function mayTransferTo(url: URL | undefined): boolean {
+  const { hosts, guard } = outboundSettings();
+  return url !== undefined && guard !== "off" && hosts.isApprovedTransfer(url);
 }
 
 /** Replaces the settings until the result is disposed. */

@@ -30,7 +30,7 @@ export function recordOutboundEvent(sender: AmbientRun, given: OutboundContact):
     // The store and the logger may open connections, which must not count as the run's own.
     withoutAmbientRun(() => {
       writes.set(key, writeAuditEntry(run, contact));
-      if (contact.event !== "contacted") logViolation(run, contact);
+      if (contact.event === "blocked" || contact.event === "reported") logViolation(run, contact);
     });
   }
   return writes.get(key);
@@ -38,7 +38,9 @@ export function recordOutboundEvent(sender: AmbientRun, given: OutboundContact):
 
 function fitInAuditRecord(given: OutboundContact, writes: AuditWrites): OutboundContact {
   const contact = { ...given, target: given.target.slice(0, maxHostChars) };
-  const hasRoom = writes.size < maxAuditedHosts || writes.has(keyOf(contact));
+  // Other hosts must not crowd out a transfer.
+  const maxHosts = given.event === "transferred" ? 2 * maxAuditedHosts : maxAuditedHosts;
+  const hasRoom = writes.size < maxHosts || writes.has(keyOf(contact));
   return hasRoom ? contact : { event: given.event, target: "(other hosts)", region: "" };
 }
 

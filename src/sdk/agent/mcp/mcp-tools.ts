@@ -7,7 +7,7 @@ import { isThenable, type JsonSchema } from "../../../engine/graph/standard-sche
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkOneOf, isObject } from "../../../run/request/field-validators.ts";
 import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
-import { findClientRegion } from "../../../run/residency/outbound/client-endpoint.ts";
+import { findClientRegion, isTransferClient } from "../../../run/residency/outbound/client-endpoint.ts";
 import { isSessionLostError } from "../tools/session-lost-error.ts";
 import {
   policyNames,
@@ -137,7 +137,7 @@ export async function mcpTools(
   }
   const needsApproval = typeof approval === "function" ? approval : undefined;
   return [...named].map(([name, mcpTool]) => ({
-    region: findClientRegion(client) ?? "",
+    ...(!isTransferClient(client) && { region: findClientRegion(client) ?? "" }),
     ...policies,
     ...(needsApproval
       ? { approval: (input: unknown, context: ToolContext) => needsApproval(input, context, mcpTool) }

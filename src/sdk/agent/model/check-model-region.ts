@@ -3,6 +3,7 @@ import {
   findClientEndpoint,
   findClientRegion,
   findRoutedZone,
+  isTransferClient,
 } from "../../../run/residency/outbound/client-endpoint.ts";
 import { describeHostDeclaration } from "../../../run/residency/outbound/outbound-settings.ts";
 import { hidesRouting } from "../../../run/residency/outbound/provider-routing.ts";
@@ -11,6 +12,7 @@ import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
 /** Throws `ResidencyViolation` if the run may not use the model's region, or a zone that its provider routes to. */
 export function checkModelRegion(model: LanguageModel, declared: string | undefined, context: NodeContext): void {
   const usesHost = !hidesRouting(model.modelId);
+  if (context.residency && usesHost && isTransferClient(model) && !findRoutedZone(model)) return;
   // The request reaches its host before the provider routes it, so both places must be allowed.
   const hostRegion = usesHost ? undefined : findClientRegion(model);
   if (hostRegion) context.checkRegion(hostRegion, `the host of model "${model.modelId}"`);
