@@ -98,7 +98,9 @@ function toChartValues({ allowed, denied }: AllowList, flags: Flags): object {
   const egress = {
     enabled: true,
     residency: readDefaultRule(flags.residency)?.regions.join() ?? "",
-    hostRegions: entries.map(([host, region]) => `${host}=${region}${transfers.has(host) ? transferSuffix : ""}`).join(),
+    hostRegions: entries
+      .map(([host, region]) => `${host}=${region}${transfers.has(host) ? transferSuffix : ""}`)
+      .join(),
     // A network policy does not apply within a pod.
     hosts: allowed.filter((host) => !isLoopback(splitPort(host)[0].replace(/^\[|\]$/g, ""))),
   };

@@ -116,13 +116,26 @@ export function defineAudit(audit: Command): void {
           output.print(summary, () => formatFinding(finding));
         }
         const unseen = [...runsByMode].map(([guard, count]) => ({ guard, runs: count, what: listBlindSpots(guard) }));
-        const transfers = [...Map.groupBy(transferred, formatTransfer).values()].map((same) => ({ ...same[0]!, runs: same.length }));
-        output.print({ runs, problems: problems.length, ...(transfers.length > 0 && { transfers }), ...(unseen.length > 0 && { unseen }) }, () => {
-          const total = `${formatCount(runs, "run")} with a residency rule, ${formatCount(problems.length, "problem")} in what was recorded`;
-          const limits = unseen.map((each) => formatUnseen(each.guard, each.runs === runs ? "all" : each.runs));
-          const approved = transfers.map((each) => `APPROVED TRANSFER to ${formatTransfer(each)}: ${formatCount(each.runs, "run")}`);
-          return [...problems, total, ...approved, ...limits].join("\n");
-        });
+        const transfers = [...Map.groupBy(transferred, formatTransfer).values()].map((same) => ({
+          ...same[0]!,
+          runs: same.length,
+        }));
+        output.print(
+          {
+            runs,
+            problems: problems.length,
+            ...(transfers.length > 0 && { transfers }),
+            ...(unseen.length > 0 && { unseen }),
+          },
+          () => {
+            const total = `${formatCount(runs, "run")} with a residency rule, ${formatCount(problems.length, "problem")} in what was recorded`;
+            const limits = unseen.map((each) => formatUnseen(each.guard, each.runs === runs ? "all" : each.runs));
+            const approved = transfers.map(
+              (each) => `APPROVED TRANSFER to ${formatTransfer(each)}: ${formatCount(each.runs, "run")}`,
+            );
+            return [...problems, total, ...approved, ...limits].join("\n");
+          },
+        );
         if (problems.length > 0) process.exitCode = 1;
       });
     });

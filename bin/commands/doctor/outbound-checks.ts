@@ -62,7 +62,10 @@ export function checkOutbound(setup: ObservedOutbound): Check[] {
     ...unknownRegions.map((hint) => warning("outbound", `AGENTMATIC_HOST_REGIONS: ${hint}`)),
     ...hosts.entries.flatMap(([host, hostRegion]) =>
       hosts.transfers.has(host)
-        ? ok("outbound", `${host} is an approved transfer: runs may send data to it in ${hostRegion}, whatever their rule`)
+        ? ok(
+            "outbound",
+            `${host} is an approved transfer: runs may send data to it in ${hostRegion}, whatever their rule`,
+          )
         : checkProviderRouting(host),
     ),
     ...backgroundSenders.flatMap((sender) => checkSender(sender, setup)),
@@ -123,6 +126,9 @@ function checkSender(
   const where = `${name} (${variable}) uses ${url?.host || "its default host"}, in ${target ?? "no known region"}`;
   if (target && (zones.zoneOf(target) ?? target) === (zones.zoneOf(region) ?? region)) return [ok("outbound", where)];
   const fix = "Turn it off, or use a host inside the zone and add it to AGENTMATIC_HOST_REGIONS.";
-  const effect = guard === "pinned" && !isProxy && !(url && hosts.isApprovedTransfer(url)) ? "refuses its connections" : "cannot check what it sends";
+  const effect =
+    guard === "pinned" && !isProxy && !(url && hosts.isApprovedTransfer(url))
+      ? "refuses its connections"
+      : "cannot check what it sends";
   return [warning("outbound", `${where}. The outbound guard ${effect}. ${fix}`)];
 }

@@ -1,9 +1,10 @@
 /** Node types and options, and their validation. */
-import { checkSharedLimit, type SharedModelLimit } from "../policy/rate-limit/limit-policy.ts";
+
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { type CachePolicy, checkCache } from "../policy/cache.ts";
 import { type BreakerPolicy, checkBreaker } from "../policy/circuit-breaker.ts";
 import type { NodeErrorInfo } from "../policy/node-error-info.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../policy/rate-limit/limit-policy.ts";
 import { checkRetry, type RetryPolicy } from "../policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../policy/timeout.ts";
 import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } from "./compiler/graph-draft.ts";

@@ -3,8 +3,9 @@
  * at first: a new call, in a part of the function that has run before. So the call is held until the replay has reached the finished
  * calls that are still missing. If it does not, the run halts.
  */
-import { limitTaskName } from "../graph/nodes/durable-task-options.ts";
+
 import type { AgentmaticError } from "../../errors.ts";
+import { limitTaskName } from "../graph/nodes/durable-task-options.ts";
 import type { StoredCall } from "../records/calls/stored-call.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import type { Call } from "./call.ts";

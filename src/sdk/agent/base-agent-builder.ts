@@ -10,6 +10,7 @@ import type { CleanupHandler, Migrate } from "../../engine/graph/execution-plan.
 import type { ContextWith } from "../../engine/graph/nodes/function-types.ts";
 import type { Budget } from "../../engine/graph/nodes/node-context.ts";
 import { type BreakerPolicy, checkBreaker } from "../../engine/policy/circuit-breaker.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../../engine/policy/rate-limit/limit-policy.ts";
 import type { RetryPolicy } from "../../engine/policy/retry.ts";
 import type { TimeoutPolicy } from "../../engine/policy/timeout.ts";
 import { checkNames, invalid } from "../../errors.ts";
@@ -26,7 +27,6 @@ import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rat
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model-turn/model-settings.ts";
 import type { Conversation, PrepareStep, StepInfo, SystemPrompt } from "./model-turn/prepare-step.ts";
 import { type AgentState, agentNodes, type ReactAgentOptions } from "./react-agent.ts";
-import { checkSharedLimit, type SharedModelLimit } from "../../engine/policy/rate-limit/limit-policy.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";

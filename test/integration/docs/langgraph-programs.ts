@@ -1,4 +1,4 @@
-/** Typical LangGraph.js programs that run unchanged on both libraries. They back the claims in docs/backend/porting.md. */
+/** Typical LangGraph.js programs that run unchanged on both libraries. They back the claims in docs/backend/langgraph.md. */
 import { z } from "zod";
 
 // biome-ignore lint/suspicious/noExplicitAny: the two libraries share names but not types

@@ -13,7 +13,7 @@ import { requirePackages } from "../../support/tools.ts";
 import { programs } from "./langgraph-programs.ts";
 
 const folder = join(requirePackages("langgraph"), "@langchain", "langgraph", "dist");
-const page = readFileSync(join(root, "docs/backend/porting.md"), "utf8");
+const page = readFileSync(join(root, "docs/backend/langgraph.md"), "utf8");
 const sections = { same: "Same name", other: "Different name", absent: "Not available" } as const;
 
 type Section = keyof typeof sections;
@@ -87,7 +87,7 @@ function ourNames(): Set<string> {
   return names;
 }
 
-describe("docs/backend/porting.md", () => {
+describe("docs/backend/langgraph.md", () => {
   it("lists each name once", () => {
     const all = Object.values(documentedNames).flat();
     expect(all.length).toBeGreaterThan(80);

@@ -61,3 +61,10 @@ test.each<[Partial<ObservedOutbound>, string[]]>([
   expect(warnings).toEqual(expected.map((name) => mentioning(name)));
   expect(warnings.join()).not.toContain("secret");
 });
+
+test("doctor lists each approved transfer with its region", () => {
+  const checks = checkOutbound({ ...setup, hosts: new HostRegions("eu.test=eu,pay.test=us:transfer", "hosts") });
+  expect(checks.filter(({ message }) => message.includes("transfer"))).toMatchObject([
+    { status: "ok", message: mentioning("pay.test", " us") },
+  ]);
+});

@@ -205,7 +205,9 @@ function buildFinding(
   const regions = [...new Set(all("claimed").map(({ region }) => region))];
   const [handoffs, refusals] = [all("handed-off").length, all("refused").length + all("blocked").length];
   const hosts = [...new Set([...all("contacted"), ...all("reported")].map(({ reason }) => reason))];
-  const transferred = new Map(all("transferred").map(({ reason: host, region }) => [`${host} ${region}`, { host, region }]));
+  const transferred = new Map(
+    all("transferred").map(({ reason: host, region }) => [`${host} ${region}`, { host, region }]),
+  );
   const guard = guardModes.find((mode) => all("claimed").some(({ reason }) => reason === claimReason(mode))) ?? "off";
   const problems = found.map(({ message }) => message);
   const reasons = found.map(({ reason }) => reason);

@@ -5,7 +5,12 @@ import { readProperty } from "../../../util/read-property.ts";
 import { ambientRun } from "../ambient-run.ts";
 import { checkAndRecordRequest } from "../outbound/check-request.ts";
 import { findClientEndpoint } from "../outbound/client-endpoint.ts";
-import { describeHostDeclaration, isGuardEnforced, mayTransferTo, outboundSettings } from "../outbound/outbound-settings.ts";
+import {
+  describeHostDeclaration,
+  isGuardEnforced,
+  mayTransferTo,
+  outboundSettings,
+} from "../outbound/outbound-settings.ts";
 import { hidesRouting, routedZoneOfModel } from "../outbound/provider-routing.ts";
 import { recordOutboundEvent } from "../outbound/record-outbound-event.ts";
 

@@ -101,7 +101,12 @@ function decide(url: URL, run: AmbientRun | undefined): RequestDecision {
 }
 
 /** An approval covers the host's declared region, and no other to which its provider routes. */
-function findViolation(rule: ResidencyRule | undefined, url: URL, hostRegion: string, isApproved: boolean): Violation | undefined {
+function findViolation(
+  rule: ResidencyRule | undefined,
+  url: URL,
+  hostRegion: string,
+  isApproved: boolean,
+): Violation | undefined {
   if (!rule) return undefined;
   const allowed = isApproved ? { regions: [...rule.regions, hostRegion] } : rule;
   if (!allowsRegion(allowed, hostRegion)) return { rule, region: hostRegion, isRouted: false };

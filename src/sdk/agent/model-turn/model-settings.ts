@@ -3,6 +3,7 @@
 import type { NodeOptions } from "../../../engine/graph/node-options.ts";
 import type { Budget } from "../../../engine/graph/nodes/node-context.ts";
 import { type BreakerPolicy, checkBreaker } from "../../../engine/policy/circuit-breaker.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 import { checkRetry, type RetryPolicy } from "../../../engine/policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../../engine/policy/timeout.ts";
 import { invalid, type OptionNames } from "../../../errors.ts";
@@ -13,7 +14,6 @@ import { type CallSettings, callSettingNames, readCallSettings } from "../model/
 import type { Download } from "../model/files/resolve-files.ts";
 import { type AlternativeModel, readFallbacks, toStepTimeout } from "../model/retry/fallback-models.ts";
 import { checkRateLimit, type RateLimitPolicy } from "../model/retry/provider-rate-limit.ts";
-import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
 import { checkBudgetOption } from "../usage/budget.ts";
 import { checkPrice, type Price } from "../usage/token-usage.ts";

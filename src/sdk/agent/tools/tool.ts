@@ -10,13 +10,13 @@ import {
   parseWithSchema,
   type StandardSchema,
 } from "../../../engine/graph/standard-schema.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 import { checkRetry, type RetryPolicy } from "../../../engine/policy/retry.ts";
 import { readTimeout } from "../../../engine/policy/timeout.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
-import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 
 /** What every caller of a tool provides, including a test that calls `execute` directly. See {@link ToolRunContext}. */
 export interface ToolContext

@@ -175,3 +175,48 @@ test("fails the run of a wrongly declared model, and of a tool whose client wrap
     );
   expect(us.requests).toEqual([]);
 });
+
+test.each(["enforce", "pinned"] as const)(
+  "%s sends to an approved transfer, and to no other host of its region",
+  async (guard) => {
+    await using vendor = await startRecordingServer(answer);
+    await using other = await startRecordingServer();
+    await using eu = await startRecordingServer();
+    using _ = configureOutbound({
+      guard,
+      hosts: { [vendor.host]: "us:transfer", [other.host]: "us", [eu.host]: "eu:transfer" },
+    });
+    vi.stubEnv("AGENTMATIC_REGION", region);
+    using _env = { [Symbol.dispose]: () => void vi.unstubAllEnvs() };
+    const finding = await runAndAudit(async () => {
+      for (const { url } of [vendor, vendor, eu, other]) await fetch(url);
+    });
+    expect(finding).toMatchObject({ transfers: [{ host: vendor.host, region: "us" }], hosts: [eu.host], problems: [] });
+    expect([vendor.requests.length, other.requests.length]).toEqual([2, 0]);
+  },
+);
+
+test("a model may be an approved transfer only while the guard records it", async () => {
+  await using vendor = await startRecordingServer(answer);
+  const hosts = { [vendor.host]: "us:transfer" };
+  const ask = () =>
+    euAgent()
+      .llm(createAnthropic({ baseURL: vendor.url, apiKey: "k" })("m"))
+      .build()
+      .invoke("hi");
+  {
+    using _ = configureOutbound({ guard: "off", hosts });
+    await expect(ask()).rejects.toThrow(errorWith("ResidencyViolation"));
+  }
+  using _ = configureOutbound({ guard: "enforce", hosts });
+  expect((await ask()).text).toBe("Noted");
+  expect(vendor.requests).toHaveLength(1);
+});
+
+test("only the most specific entry can approve a transfer, and it needs a region", () => {
+  const hosts = new HostRegions("*.vendor.example=us:transfer,logs.vendor.example=us", "hosts");
+  const isApproved = (host: string) => hosts.isApprovedTransfer(new URL(`https://${host}.vendor.example`));
+  expect([isApproved("api"), isApproved("logs")]).toEqual([true, false]);
+  for (const value of [":transfer", "us:approved"])
+    expect(() => new HostRegions({ "a.example": value }, "hosts")).toThrow(invalidField("hosts"));
+});

@@ -4,7 +4,11 @@ import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts
 import type { TimeoutPolicy } from "../../../../engine/policy/timeout.ts";
 import { checkNames, invalid, type OptionNames } from "../../../../errors.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
-import { findClientRegion, findRoutedZone, isTransferClient } from "../../../../run/residency/outbound/client-endpoint.ts";
+import {
+  findClientRegion,
+  findRoutedZone,
+  isTransferClient,
+} from "../../../../run/residency/outbound/client-endpoint.ts";
 import { allowsRegion } from "../../../../run/residency/rule.ts";
 import { checkRegionName } from "../../tools/tool.ts";
 import { checkPrice, type Price } from "../../usage/token-usage.ts";
@@ -51,9 +55,10 @@ export async function requestWithFallbacks(
 ): Promise<ModelResponse> {
   const { residency, runId } = context;
   const allowed = residency
-    ? models.filter(({ model, region = findClientRegion(model) }) =>
-        (isTransferClient(model) && !findRoutedZone(model)) ||
-        [region, findRoutedZone(model) ?? region].every((each) => allowsRegion(residency, each ?? "")),
+    ? models.filter(
+        ({ model, region = findClientRegion(model) }) =>
+          (isTransferClient(model) && !findRoutedZone(model)) ||
+          [region, findRoutedZone(model) ?? region].every((each) => allowsRegion(residency, each ?? "")),
       )
     : models;
   if (allowed.length <= 1) return await requestModel(allowed[0] ?? models[0], request, stream, context);
