@@ -10,6 +10,8 @@ clone of the repository. When you write code:
 - Import only from \`agentmatic\` and its subpaths, such as \`agentmatic/postgres\`.
 - Define an agent, turn, workflow or graph without a checkpointer, list it in \`createApp\`, call \`app.start()\` at boot, and use \`app.graphs\`.
 - A workflow, node or tool runs again from its start after a pause or crash. Put I/O in \`ctx.task\`, and give each call of a fan-out an \`id\`.
+- A workflow's body, its code outside tasks, only computes, logs and makes durable calls. It holds no lock or resource across a wait. It may read \`Date\`, \`Math.random\` and \`crypto.randomUUID\`, which are the same in every replay.
+- A task gets copies of its arguments and returns a copy of plain data. Pass data out through its result, never through an outer variable. Undo work in \`cleanup\`, not in \`finally\`.
 - Wait with \`ctx.sleep\`, \`ctx.waitForSignal\` or \`ctx.interrupt\`, which survive a restart.
 - Test without an API key by using \`scriptedModel\` and \`checkCrashes\` from \`agentmatic/testing\`.`;
 
