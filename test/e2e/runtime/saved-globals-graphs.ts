@@ -1,12 +1,11 @@
 /** A workflow that uses what its module has saved on loading, as lodash, uuid 11 and rfdc do. */
-import nodeCrypto from "node:crypto";
+import { randomUUID } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { format } from "node:util";
 import { workflow } from "../../../src/mod.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
 
 const [SavedDate, { now }, { random }] = [Date, Date, Math];
-const { randomUUID } = nodeCrypto;
 const uuid = crypto.randomUUID.bind(crypto);
 class Stamp extends Date {}
 
