@@ -8,7 +8,7 @@ import { attemptEndedError } from "../scope/cancellation-scope.ts";
 import { isControlFlowException, isHaltingRefusal } from "../scope/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { inOwnTick } from "../scope/ticks.ts";
-import { type Call, isNeeded } from "./call.ts";
+import { type Call, isLoser, isNeeded } from "./call.ts";
 import { isFailure, isRefusal } from "./call-failures.ts";
 import { isDropped, isPause } from "./dropped-calls.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
@@ -34,6 +34,8 @@ export class FunctionEnding {
   /** A closed function is `finishing` once its calls have ended, and `ended` once its final outcome has been passed on. */
   #phase: "running" | "finishing" | "ended" = "running";
   #isHandingOff = false;
+  /** Set once a workflow that has failed has waited long enough for the losers of its races. */
+  #leavesLosers = false;
   /** Set if every branch was blocked when the function paused, so that the pause has kept it from no call. */
   #hasPausedIdle = false;
   readonly #refused: RefusedCalls;
@@ -158,6 +160,7 @@ export class FunctionEnding {
   /** Ends a call that was not admitted. */
   refuse(call: Call): void {
     if (this.#refused.isOverLimit) return;
+    if (this.#outcome && !this.hasThrown) this.#kernel.unawaited?.onLateCall(call);
     if (this.#outcome || call.request.kind === "wait") this.rejectAsClosed(call);
     else call.promise.reject(this.#kernel.unawaited!.onDropped(call));
   }
@@ -199,6 +202,10 @@ export class FunctionEnding {
     this.#outcome = outcome;
     this.#finishReturn = undefined;
     kernel.overtaking?.release();
+    if ("value" in outcome && kernel.unawaited) {
+      kernel.unawaited.onClosed();
+      this.#abortLosers();
+    }
     // A hold can itself cause a result or a failure, through a timer of the function's own, so it outlasts those.
     if (replaced?.isHolding && "thrown" in outcome && !isFailure(thrown)) replaced.cancel(this.closedError);
     if ("thrown" in outcome) for (const call of open.limiter?.clear() ?? []) this.refuseIfClosed(call);
@@ -210,7 +217,7 @@ export class FunctionEnding {
     if (!this.isStopped && !isGraphInterrupt(thrown)) kernel.storeBeforeEnd(kernel.failures.markFollowed(thrown));
     if ("value" in outcome) checks.checkSkippedCalls(kernel.log);
     else if (open.running.size > 0 && !isGraphInterrupt(thrown))
-      this.#cancelFailureWatch = checks.watchFailure(open.running);
+      this.#cancelFailureWatch = checks.watchFailure(open.running, () => this.#leaveLosers());
     const { whole } = kernel.attempt.options;
     if (whole && isRefusal(thrown)) this.#endingOf(whole).close(outcome);
     if ("thrown" in outcome) kernel.scheduleTurn();
@@ -241,8 +248,8 @@ export class FunctionEnding {
 
   /** Passes on the outcome of the closed function, unless it must still wait for a call. */
   endIfFinished(): void {
-    const { attempt, open } = this.#kernel;
-    if (this.#phase !== "running" || (this.hasThrown ? open.running.size > 0 : this.#mustOutlastReturn)) return;
+    const { attempt } = this.#kernel;
+    if (this.#phase !== "running" || (this.hasThrown ? this.#hasRunningCalls : this.#mustOutlastReturn)) return;
     this.#phase = "finishing";
     this.#cancelFailureWatch?.();
     const end = (outcome: Outcome) => {
@@ -252,6 +259,26 @@ export class FunctionEnding {
       else if ("thrown" in outcome) attempt.suspend(outcome.thrown);
     };
     this.#finalOutcome(this.#outcome!).then(end, (thrown: unknown) => end({ thrown }));
+  }
+
+  get #hasRunningCalls(): boolean {
+    const { running } = this.#kernel.open;
+    return this.#leavesLosers ? [...running].some((call) => call.child || !isLoser(call)) : running.size > 0;
+  }
+
+  /** A loser may be about to finish, as in a pool, and its result then saves the retry its work. So it gets some time after a failure. */
+  #leaveLosers(): boolean {
+    this.#leavesLosers = this.#kernel.unawaited !== undefined;
+    if (this.#hasRunningCalls) return false;
+    this.#abortLosers();
+    this.#kernel.scheduleTurn();
+    return true;
+  }
+
+  /** The signal of the tasks is that of their graph, so it aborts once the graph has ended, when no fallback of theirs can be stored. */
+  #abortLosers(): void {
+    const { attempt, open } = this.#kernel;
+    if (open.running.size > 0) attempt.options.scope.cancellation.abortAtEnd();
   }
 
   /** A function that has returned leaves its tasks behind, but its requests to children must be stored, and a hold decided. */

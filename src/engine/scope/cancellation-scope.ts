@@ -27,6 +27,7 @@ export interface Waiter {
 export class CancellationScope {
   #reason: unknown;
   #stopped = false;
+  #abortsAtEnd = false;
   // Created on first use, because most nodes never read their signal and a controller costs as much as a superstep.
   #controller: AbortController | undefined;
   #waiters: Set<Waiter> | undefined;
@@ -103,6 +104,12 @@ export class CancellationScope {
     this.#waiters = undefined;
     if (this.#children) for (const child of this.#children) child.stop(reason);
     this.#children = undefined;
+    if (this.#abortsAtEnd) this.#controller?.abort(reason);
+  }
+
+  /** Makes `end` abort the signal too, for work that has been left running. */
+  abortAtEnd(): void {
+    this.#abortsAtEnd = true;
   }
 
   throwIfStopped(): void {

@@ -1,6 +1,7 @@
 /** The workflows of body.test.ts. Each takes the address of a loopback service. */
 import nodeCrypto, { randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { get } from "node:http";
 import { connect } from "node:net";
 import process from "node:process";
@@ -52,4 +53,17 @@ export const logs = workflow("logs", async ({ url }: Target, ctx) => {
     await pauseBriefly(ctx);
   }
   return "finished";
+});
+
+/** Fans out after plain I/O, backs off beside a request that it does not await, and has a timer beat a slow task and a hung one. */
+export const races = workflow("races", async ({ url }: Target, ctx) => {
+  const delay = (ms: number) => new Promise<string>((resolve) => setTimeout(resolve, ms, "timer"));
+  await readFile(import.meta.filename);
+  const mails = await Promise.all(["a", "b"].map(async (user) => await ctx.task("mail", () => user)));
+  void post(`${url}/report`);
+  const slow = ctx.task("slow", () => delay(200).then(() => "task"));
+  const winner = await Promise.race([slow, delay(50)]);
+  await slow;
+  await pauseBriefly(ctx);
+  return [mails, winner, await Promise.race([ctx.task("hung", () => new Promise(() => {})), delay(20)])];
 });

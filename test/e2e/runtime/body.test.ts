@@ -8,9 +8,9 @@ import { runtimes } from "../../support/runtimes.ts";
 import { bundleHandler, startWorkerd } from "../../support/workerd.ts";
 import { Cluster } from "../cluster/support/cluster.ts";
 import { type Invoke, runBodyChecks } from "./body-checks.ts";
-import { logs, requests, values } from "./body-graphs.ts";
+import { logs, races, requests, values } from "./body-graphs.ts";
 
-const workflows = { logs, requests, values };
+const workflows = { logs, races, requests, values };
 const halt = "replay-effect-outside-task";
 
 function expectOutcomes(
@@ -19,6 +19,7 @@ function expectOutcomes(
   executionCount: number,
 ): void {
   expect(outcomes).toMatchObject({ logs: "finished", fetch: halt, http: halt, socket: halt });
+  expect(outcomes.races).toEqual([["a", "b"], "timer", "timer"]);
   const sent = received.filter((each) => each.startsWith("/values"));
   expect(sent).toEqual(Array(executionCount).fill(`/values${JSON.stringify(outcomes.values)}`));
   expect(received.filter((each) => /^\/(fetch|http|socket)/.test(each))).toEqual(["/fetch", "/http", "/socket"]);

@@ -80,6 +80,7 @@ describe("a body halts after one request", () => {
     "a subgraph": (ctx) => ctx.invoke(child, null),
     "a child": (ctx) => ctx.runChild(child, null),
     "ctx.store": (ctx) => ctx.store.get(["a"], "b"),
+    "a task after a timer": (ctx) => delay(1).then(() => ctx.task("a", () => 1)),
     "a task after repeatable": (ctx) => repeatable(() => delay(1)).then(() => ctx.task("a", () => 1)),
   };
 
@@ -119,6 +120,7 @@ describe("a body may", () => {
     "await a request in repeatable": () => repeatable(() => post()),
     "return a lazy query from repeatable": () => repeatable(() => builder),
     "log, and await a timer in repeatable": () => Promise.all([log(), repeatable(() => delay(1))]),
+    "log, and await timers": () => Promise.all([log(), delay(1).then(() => new Promise((end) => setTimeout(end, 50)))]),
     "log in repeatable, and await a timer": () => Promise.all([repeatable(log), delay(1)]),
     "log, and call a task under a lock": (ctx) =>
       Promise.all([log(), repeatable(() => post().then(() => ctx.task("locked", () => 1)))]),

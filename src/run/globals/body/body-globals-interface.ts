@@ -6,6 +6,8 @@ export interface BodyGlobals {
   readRandom(): number;
   readUuid(): ReturnType<Crypto["randomUUID"]>;
   onNetworkUse(): void;
+  /** Called when the body sets a plain timer. Returns the function to call when that fires, if the body needs to know. */
+  watchTimer(): (() => void) | undefined;
 }
 
 /** Returns the body whose code is executing. It may belong to another copy of this package. */

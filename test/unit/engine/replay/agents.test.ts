@@ -59,8 +59,7 @@ describe.each(Object.entries(agents))("a tool of %s", (_, build) => {
 
   test("fails its run with a refusal, which the model does not get as a result", async () => {
     const graph = build(async ({ task }) => {
-      await setImmediate();
-      return await Promise.all([1, 2].map(async () => await task("pay", () => 1)));
+      return await Promise.all([1, 2].map(() => setImmediate().then(async () => await task("pay", () => 1))));
     });
     await expect(graph.invoke(prompt, config)).rejects.toEqual(refusedWith("replay-needs-id"));
   });

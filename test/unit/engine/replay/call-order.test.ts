@@ -93,6 +93,18 @@ describe("calls without ids, after plain I/O", () => {
     expect(thread.effects).toEqual(["b"]);
   });
 
+  test("are accepted in one map, and in the later steps of its branches", async () => {
+    const thread = new TestThread();
+    const mail = forEachItem(async (ctx, item) => {
+      const loaded = await ctx.task("step", () => thread.act(item, latencies[item]));
+      return await ctx.task("step", () => thread.act(`mail ${loaded}`));
+    });
+    const program: Program = (ctx) => thread.delay(5).then(() => mail(ctx));
+    await thread.run(program);
+    expect(await thread.answer(program)).toEqual(["mail a", "mail b", "mail c", true]);
+    expect(thread.effects).toHaveLength(6);
+  });
+
   test("are accepted in loops, also in two at once", async () => {
     const thread = new TestThread();
     const program = forEachItem(async (ctx, item) => {
@@ -112,8 +124,8 @@ describe("calls without ids, after plain I/O", () => {
     const released = Promise.withResolvers<void>();
     const graph = thread.graph(async (ctx) => {
       if (ctx.threadId === "holder") return await ctx.task("hold", () => 1).then(() => released.resolve());
-      await Promise.all([ctx.task("hold", () => 1), released.promise]);
-      return await Promise.all(items.map(async () => await ctx.task("mail", () => 1)));
+      const mail = () => released.promise.then(async () => await ctx.task("mail", () => 1));
+      return await Promise.all([ctx.task("hold", () => 1), ...items.map(mail)]);
     });
     const waiter = graph.invoke(1, { threadId: "waiter" }).catch((thrown: unknown) => thrown);
     await thread.ports.settle(graph.invoke(1, { threadId: "holder" }));

@@ -1,0 +1,101 @@
+/**
+ * Stores the winners of a workflow's observed races, because a plain timer takes its time again in a replay and a task does not.
+ *
+ * A winner is stored just before the function's next call. If the function fails first, nothing has acted on that winner, and so a retry
+ * may get another.
+ */
+import { patchRecordName } from "../../../storage/checkpoint/format/patch-records.ts";
+import { outsideBody } from "../../graph/nodes/body-context.ts";
+import { formatSlot, hashName } from "../../records/calls/slot.ts";
+import type { Call } from "../call.ts";
+import type { FunctionEnding } from "../function-ending.ts";
+import { patchOrRollBack, refusal } from "../identity/problems.ts";
+import type { KernelState } from "../kernel-state.ts";
+
+/** How much longer than the first time a replay waits for a plain winner. */
+const marginMs = 10_000;
+
+interface StoredWinner {
+  /** The index of the member. */
+  readonly winner: number;
+  /** The slot of the last outcome before the win. A retry that discards that call discards the winner too. */
+  readonly after: string;
+  /** Set unless an outcome has caused the win. The time counts from the function's first call. */
+  readonly plain?: readonly [lastSeq: number, elapsedMs: number];
+}
+
+export interface RaceRecord {
+  /** The index of the member that has won in an earlier execution. */
+  readonly winner: number | undefined;
+  onDecided(winner: number, isPlain: boolean): void;
+}
+
+export class RaceWinners {
+  readonly #kernel: KernelState;
+  readonly #ending: FunctionEnding;
+  /** How many slots the races of each name have used. */
+  readonly #counts: Map<string, number> = new Map();
+  readonly #unsaved: Map<string, StoredWinner> = new Map();
+  /** The plain wins that this replay has yet to see again. */
+  readonly #awaited: Set<StoredWinner> = new Set();
+
+  constructor(kernel: KernelState, ending: FunctionEnding) {
+    this.#kernel = kernel;
+    this.#ending = ending;
+  }
+
+  /** Whether the replay waits for a plain winner. It must not pause meanwhile, because the first execution got further. */
+  get isWaiting(): boolean {
+    return this.#awaited.size > 0;
+  }
+
+  /** `name` lists the slots of the race's calls. */
+  open(name: readonly string[]): RaceRecord {
+    const { log, names, position, openedMs, attempt } = this.#kernel;
+    const hash = hashName(["race", ...name]);
+    const count = this.#counts.get(hash) ?? 0;
+    this.#counts.set(hash, count + 1);
+    const slot = log.currentSlot(formatSlot(hash, count));
+    const stored = log.findResult(slot) as StoredWinner | undefined;
+    if (stored && log.isDiscarded(stored.after)) return this.open(name);
+    if (stored) return { winner: stored.winner, onDecided: stored.plain ? this.#await(stored) : () => undefined };
+    const onDecided = (winner: number, isPlain: boolean) => {
+      const elapsedMs = Math.ceil(attempt.options.scope.ports.clock.monotonicMs() - openedMs);
+      const plain = isPlain && ([position.highestSeq, elapsedMs] as const);
+      this.#unsaved.set(slot, { winner, after: names.lastOutcomeSlot, ...(plain && { plain }) });
+    };
+    return { winner: undefined, onDecided };
+  }
+
+  /** Call this before each call. A win by an outcome may wait for the next write, since a replay most likely repeats it anyway. */
+  save(): void {
+    const kernel = this.#kernel;
+    for (const [slot, value] of kernel.dryCalls ? [] : this.#unsaved)
+      kernel.storeFirst(kernel.log.save(slot, { name: patchRecordName, outcome: { value } }, "waits", !value.plain));
+    this.#unsaved.clear();
+  }
+
+  /** Whether the outcome came after a plain win that this replay has yet to see again. */
+  defers({ seq, isReplayed }: Call): boolean {
+    for (const { plain } of this.#awaited) if (isReplayed && seq! > plain![0]) return true;
+    return false;
+  }
+
+  /** Returns the function that ends the wait. */
+  #await(stored: StoredWinner): () => void {
+    const { attempt, scheduleTurn } = this.#kernel;
+    const halt = () => {
+      if (this.#ending.isClosed || this.#ending.isStopped) return;
+      const text = `A timer or plain I/O had won a Promise.race, and has not ended in this replay. ${patchOrRollBack}`;
+      this.#ending.close({ thrown: refusal("replay-race-changed", text) });
+    };
+    const { timers } = attempt.options.scope.ports;
+    const cancel = outsideBody(() => timers.after(stored.plain![1] + marginMs, halt, { keepAlive: false }));
+    this.#awaited.add(stored);
+    return () => {
+      cancel();
+      this.#awaited.delete(stored);
+      scheduleTurn();
+    };
+  }
+}
