@@ -14,7 +14,7 @@ import { isDropped, isPause } from "./dropped-calls.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
 import { isSleep } from "./identity/call-names.ts";
-import type { Outcome } from "./identity/call-request.ts";
+import type { CallRequest, Outcome } from "./identity/call-request.ts";
 import type { KernelState } from "./kernel-state.ts";
 import { RefusedCalls } from "./refused-calls.ts";
 
@@ -90,6 +90,11 @@ export class FunctionEnding {
     return this.#closedError;
   }
 
+  /** Whether the function has got its pause as an exception, instead of being dropped. */
+  get hasThrownPause(): boolean {
+    return isGraphInterrupt(this.#closedError);
+  }
+
   /** Lets another function of the attempt make calls, unless the last one was refused. */
   reopen(): void {
     if (this.#phase !== "ended" || isRefusal(this.thrown)) return;
@@ -140,8 +145,8 @@ export class FunctionEnding {
   }
 
   /** Call this before each call of the closed function, in its async context. */
-  beforeRefusal(isInterrupt: boolean): void {
-    if (this.#kernel.attempt.isWorkflowFunction && isPause(this.thrown)) this.#refused.addToBranch(isInterrupt);
+  beforeRefusal(request: CallRequest): void {
+    if (this.#kernel.attempt.isWorkflowFunction && isPause(this.thrown)) this.#refused.addToBranch(request);
   }
 
   /** Call this when the function makes a call. Returns false if it is closed. */

@@ -3,8 +3,10 @@
  * cannot block the process.
  */
 import { currentBranch, enterBranch } from "../graph/nodes/body-context.ts";
+import { hashArguments } from "../records/calls/stored-call.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { canSeeTicks } from "../scope/ticks.ts";
+import type { CallRequest } from "./identity/call-request.ts";
 import { manualSection } from "./identity/problems.ts";
 import { locate } from "./identity/replay-warning.ts";
 import { SynchronousPass } from "./identity/synchronous-pass.ts";
@@ -25,6 +27,7 @@ interface BranchRefusals {
 export class RefusedCalls {
   readonly #attempt: TaskAttempt;
   #count = 0;
+  #seenWork: Set<string> | undefined;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -47,13 +50,21 @@ export class RefusedCalls {
    * Call this in the async context of the function. Calls that are made together, as by `items.map`, count as one. An interrupt always
    * counts, because it throws before its loop reaches an `await`.
    */
-  addToBranch(isInterrupt: boolean): void {
+  addToBranch(request: CallRequest): void {
     const earlier = this.#inBranch;
+    const isInterrupt = request.kind === "wait" && request.name === "interrupt";
     // workerd has neither ticks nor `enterWith`.
-    if (!canSeeTicks || (earlier?.batch.isOpen && !isInterrupt)) return;
+    if (!canSeeTicks || (earlier?.batch.isOpen && !isInterrupt) || this.#isNewWork(request)) return;
     const refusals: BranchRefusals = { owner: this, count: (earlier?.count ?? 0) + 1, batch: new SynchronousPass() };
     if (!isInterrupt) refusals.batch.open();
     enterBranch(refusals);
+  }
+
+  /** Some queues, such as p-queue, start each job in the async context of the last one. Only an id or arguments tell those from a loop. */
+  #isNewWork({ kind, name, id, args }: CallRequest): boolean {
+    if (kind === "wait" || (id === undefined && args.length === 0)) return false;
+    this.#seenWork ??= new Set();
+    return this.#seenWork.size < this.#seenWork.add(`${name}/${id ?? hashArguments(args)}`).size;
   }
 
   get #inBranch(): BranchRefusals | undefined {

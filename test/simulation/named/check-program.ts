@@ -3,7 +3,9 @@
  * runtime can run it.
  */
 
+import type { TaskContext } from "../../../src/engine/calls/task-context.ts";
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import { findReplay } from "../../../src/engine/replay/replay.ts";
 import { canSeeTicks } from "../../../src/engine/scope/ticks.ts";
 import { MemorySaver, type NodeRunContext, type RetryPolicy, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
@@ -13,7 +15,7 @@ import type { CrashPoint } from "../../../src/testing/crash/crashing-saver.ts";
 import { type Question, ScenarioRunner } from "../../../src/testing/crash/scenario-runner.ts";
 import { type VirtualPorts, virtualPorts } from "../../../src/testing/mod.ts";
 import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
-import { type Block, generateProgram, type Style, type TaskStep } from "./generate-program.ts";
+import { type Block, type GuardStep, generateProgram, type Style, type TaskStep } from "./generate-program.ts";
 import { type Calls, interpret, resultOf, type Scope } from "./interpret.ts";
 
 interface Expected {
@@ -21,6 +23,8 @@ interface Expected {
   readonly labels: ReadonlySet<string>;
   /** The tasks that nothing awaits, with their results. */
   readonly forgotten: ReadonlyMap<string, string>;
+  /** How each guard has left its `try` block. */
+  readonly exits: ReadonlySet<string>;
 }
 
 export interface Coverage {
@@ -34,11 +38,14 @@ export interface Coverage {
   reads: number;
   forgottenTasks: number;
   deployChecks: number;
+  /** The `try` blocks that were entered and must see no pause, and the pauses that other blocks have caught. */
+  guardedWaits: number;
+  swallowedPauses: number;
 }
 
 export function emptyCoverage(): Coverage {
   const counts = { scenarios: 0, crashes: 0, reorderings: 0, withoutIds: 0, refusals: 0 };
-  return { ...counts, reads: 0, forgottenTasks: 0, deployChecks: 0 };
+  return { ...counts, reads: 0, forgottenTasks: 0, deployChecks: 0, guardedWaits: 0, swallowedPauses: 0 };
 }
 
 const retryPolicy = { maxAttempts: 100, initialInterval: 5, backoffFactor: 1, logWarning: false, retryOn: isOutage };
@@ -93,6 +100,7 @@ async function runPlainly(program: Block): Promise<Expected> {
   const results = new Map<string, string>();
   const callbacks: Promise<string>[] = [];
   const forgotten: TaskStep[] = [];
+  const exits = new Set<string>();
   const calls: Calls = {
     async task({ label, failure }, input) {
       labels.add(label);
@@ -107,11 +115,12 @@ async function runPlainly(program: Block): Promise<Expected> {
     enter: ({ body }, input) => interpret(body, input, calls),
     delay: async () => undefined,
     onResult: () => undefined,
+    onGuard: (step) => (exit) => exits.add(`${step.label}: ${exit}`),
     onRace: () => undefined,
   };
   const output = await interpret(program, "start", calls);
   await Promise.all(callbacks);
-  return { output, labels, forgotten: new Map(forgotten.map(({ label }) => [label, results.get(label)!])) };
+  return { output, labels, exits, forgotten: new Map(forgotten.map(({ label }) => [label, results.get(label)!])) };
 }
 
 class Scenario {
@@ -132,6 +141,7 @@ class Scenario {
   readonly #results: Map<string, string> = new Map();
   readonly #attempts: Map<string, { readonly attempt: number; readonly atMs: number }> = new Map();
   readonly #answered: Set<string> = new Set();
+  readonly #exits: Set<string> = new Set();
   readonly #winners: Map<string, string> = new Map();
   readonly #inner: ReturnType<typeof workflow<{ body: Block; input: string; isInChild: boolean }, string>>;
 
@@ -178,6 +188,7 @@ class Scenario {
       this.#problems.push(`${status} with ${error?.message ?? values}, not ${expected.output}`);
     if (runner.repeatedTask) this.#problems.push(`${runner.repeatedTask} ran again`);
     this.#checkEffects(expected);
+    this.#checkExits(expected);
     this.#checkWarnings();
     if (this.#problems.length > 0) throw new Error(this.#problems.join("\n"));
     return runner.writes;
@@ -217,6 +228,21 @@ class Scenario {
       const wanted = hasStoredRetries(step) ? 3 : step.failure && step.failure !== "declined" ? 2 : 1;
       if (count !== wanted && !mayRepeat) this.#problems.push(`${step.label} ran ${count} times`);
     }
+  }
+
+  #checkExits({ exits }: Expected): void {
+    for (const exit of new Set([...exits, ...this.#exits]))
+      if (exits.has(exit) !== this.#exits.has(exit)) this.#problems.push(`only one of the runs left the guard ${exit}`);
+  }
+
+  #onGuard({ label, isDropped }: GuardStep, ctx: NodeRunContext): (exit: string) => void {
+    // A function that goes on after a thrown pause or a crash has left the path of plain code.
+    if (findReplay((ctx as unknown as TaskContext).taskAttempt.caller)?.isClosed) return () => undefined;
+    if (isDropped) this.#coverage.guardedWaits++;
+    return (exit) => {
+      if (exit === "paused" && !isDropped) this.#coverage.swallowedPauses++;
+      else if (exit !== "stopped") this.#exits.add(`${label}: ${exit}`);
+    };
   }
 
   #checkWarnings(): void {
@@ -269,6 +295,7 @@ class Scenario {
       // Plain I/O takes another time in each replay.
       delay: (ms) => delay(Math.floor(ms * 2 * this.#ports.random.next())),
       onResult: ({ label }) => this.#finished.add(label),
+      onGuard: (step) => this.#onGuard(step, ctx),
       onRace: (label, winner) => {
         if ((this.#winners.get(label) ?? winner) !== winner)
           this.#problems.push(`the race of ${label} changed its winner`);

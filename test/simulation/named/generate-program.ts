@@ -28,8 +28,18 @@ export interface TaskStep extends Call {
   readonly reads?: boolean;
 }
 
+/** Catches every error. After one, a `guard` goes on, and a `loop` runs its next body, or else its last one again. */
+export interface GuardStep {
+  readonly type: "guard" | "loop";
+  readonly label: string;
+  readonly bodies: readonly Block[];
+  /** Whether the bodies pause only at calls that drop a workflow's function, so that `catch` and `finally` must see no pause. */
+  readonly isDropped: boolean;
+}
+
 export type Step =
   | TaskStep
+  | GuardStep
   | (Call & { readonly type: "question" | "signal" | "sleep" })
   | (Call & { readonly type: "nested" | "subgraph" | "child" | "started-child"; readonly body: Block })
   | { readonly type: "io"; readonly latencyMs: number }
@@ -69,6 +79,7 @@ const leafTypes = [
 const innerTypes = [
   ...["nested", "subgraph", "child", "started-child"],
   ...["all", "all", "settled", "limited", "approvals", "catch", "catch", "finally"],
+  ...["guard", "guarded-waits", "guarded-waits", "loop"],
 ] as const;
 
 export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasTicks }: Style): Block {
@@ -114,6 +125,33 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
     return { type: "all", branches: [[before, ...several(1, plain), { ...task(place), reads: true }]] };
   };
 
+  /** A wait that throws no pause into a workflow's function. A subgraph would throw one if another branch had paused that function. */
+  const droppedWait = (place: Place): Step => {
+    const canNest = place.depth < maxDepth;
+    const inner = { ...place, depth: place.depth + 1, isConcurrent: false, within: "workflow" } as const;
+    const type = pick(["signal", "sleep", "child", "started-child", "subgraph", "settled"] as const);
+    if (type === "signal" || type === "sleep") return { type, ...call(place.isConcurrent) };
+    if (!canNest || (type === "subgraph" && place.isConcurrent)) return droppedWait(place);
+    if (type === "settled")
+      return { type, branches: several(2, () => [droppedWait({ ...place, depth: inner.depth, isConcurrent: true })]) };
+    return { type, ...call(place.isConcurrent), body: type === "subgraph" ? [droppedWait(inner)] : block(inner) };
+  };
+
+  const guard = (type: "guard" | "guarded-waits" | "loop", outer: Place): GuardStep => {
+    const place = { ...outer, depth: outer.depth + 1, mayDecline: true, mayHaveOutage: false };
+    const { label } = call(false);
+    const declined = (): Step => ({ ...task(place), failure: "declined" });
+    if (type === "guard") return { type, label, bodies: [block(place)], isDropped: false };
+    const isWorkflow = place.within !== "task";
+    if (type === "guarded-waits") {
+      const body = [droppedWait(place), ...(!place.isConcurrent && random() < 0.4 ? [declined()] : [])];
+      return { type: "guard", label, bodies: [body], isDropped: isWorkflow };
+    }
+    const wait = pick(["question", "signal", "sleep"] as const);
+    const bodies = [[{ type: wait, ...call(false) }, declined()], [{ type: wait, ...call(false) }]];
+    return { type, label, bodies, isDropped: isWorkflow && wait !== "question" && !place.isConcurrent };
+  };
+
   const block = (place: Place): Block => several(place.depth === 0 ? 2 : 1, () => step(place));
 
   function step(place: Place): Step {
@@ -156,6 +194,10 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
           type,
           branches: several(2, () => inner({ isConcurrent: true, mayDecline: true, mayHaveOutage: false })),
         };
+      case "guard":
+      case "guarded-waits":
+      case "loop":
+        return guard(type as "guard", place);
       case "catch":
         return { type, body: inner({ mayDecline: true }), handler: inner({}) };
       case "finally":

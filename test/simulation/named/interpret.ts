@@ -1,6 +1,7 @@
 /** Executes a generated program. Every result depends on the one before it, so a swapped result changes the output. */
+import { isGraphInterrupt } from "../../../src/mod.ts";
 import { hash } from "../../../src/util/string-hash.ts";
-import type { Block, Step, TaskStep } from "./generate-program.ts";
+import type { Block, GuardStep, Step, TaskStep } from "./generate-program.ts";
 
 type Leaf = Extract<Step, { type: "question" | "signal" | "sleep" }>;
 export type Scope = Extract<Step, { body: Block; label: string }>;
@@ -15,6 +16,8 @@ export interface Calls {
   /** Takes the promise of a callback that the program does not await. */
   forget(callback: Promise<string>, steps: Block): void;
   onResult(step: TaskStep): void;
+  /** Called before a `try` block. Returns what its `finally` block calls with `done`, `paused`, `stopped` or the declined call. */
+  onGuard(step: GuardStep): (exit: string) => void;
   onRace(firstLabel: string, winner: string): void;
 }
 
@@ -70,6 +73,9 @@ async function interpretStep(step: Step, input: string, calls: Calls): Promise<s
         if (!declinedCall(thrown)) throw thrown;
         return await interpret(step.handler, `${input}/${declinedCall(thrown)}`, calls);
       }
+    case "guard":
+    case "loop":
+      return await interpretGuard(step, input, calls);
     case "finally":
       try {
         return await run(step.body);
@@ -78,6 +84,23 @@ async function interpretStep(step: Step, input: string, calls: Calls): Promise<s
       }
     default:
       return await calls.enter(step, input);
+  }
+}
+
+async function interpretGuard(step: GuardStep, input: string, calls: Calls): Promise<string> {
+  for (let round = 0; ; round++) {
+    const onExit = calls.onGuard(step);
+    let exit = "done";
+    try {
+      return await interpret(step.bodies[round] ?? step.bodies.at(-1)!, input, calls);
+    } catch (thrown) {
+      exit = declinedCall(thrown) ?? (isGraphInterrupt(thrown) ? "paused" : "stopped");
+      // A child's refusal is an ordinary failure here.
+      if (step.type === "guard" && String((thrown as Error).message).includes("#replay-")) throw thrown;
+      if (step.type === "guard") return `${input}/${exit}`;
+    } finally {
+      onExit(exit);
+    }
   }
 }
 

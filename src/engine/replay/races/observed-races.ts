@@ -14,6 +14,13 @@ import { SynchronousPass } from "../identity/synchronous-pass.ts";
 import type { KernelState } from "../kernel-state.ts";
 import { RaceWinners } from "./race-winners.ts";
 
+interface UndecidedRace {
+  /** The slots of the members that are calls. */
+  readonly slots: readonly string[];
+  /** Resolves the race itself. */
+  readonly resolve: ((value: unknown) => void) | undefined;
+}
+
 export class ObservedRaces implements RaceObserver {
   /** Absent until the function has had such a race, and in a run that nothing can replay. */
   winners: RaceWinners | undefined;
@@ -26,6 +33,7 @@ export class ObservedRaces implements RaceObserver {
   /** The races that the call with the latest outcome belongs to. */
   #inherited: readonly EnclosingRace[] | undefined;
   #isAfterWait = false;
+  readonly #undecided: Map<EnclosingRace, UndecidedRace> = new Map();
 
   constructor(kernel: KernelState, ending: FunctionEnding) {
     this.#kernel = kernel;
@@ -60,6 +68,16 @@ export class ObservedRaces implements RaceObserver {
     return this.#follow(members, direct.length > 0 ? name : [...name, hidden.at(-1)!.slot], enclosing, race);
   }
 
+  /** Leaves each race that has a dropped call pending for good. A plain timer would otherwise win it, and continue the dropped function. */
+  dropWithCalls(): void {
+    const { paused, waitingForChild } = this.#kernel.open;
+    if (this.#undecided.size === 0) return;
+    const dropped = [...paused.keys(), ...waitingForChild].filter(({ isDropped }) => isDropped);
+    for (const [enclosing, { slots, resolve }] of this.#undecided)
+      if (dropped.some(({ slot, races }) => slots.includes(slot) || races?.includes(enclosing)))
+        resolve?.(new Promise(() => {}));
+  }
+
   #follow(
     members: readonly Promise<unknown>[],
     name: readonly string[],
@@ -75,6 +93,7 @@ export class ObservedRaces implements RaceObserver {
       if (enclosing.state !== "open" || index !== (record?.winner ?? index) || this.#ending.isClosed) return;
       const isPlain = !attempt.isInTick || joinTick() === startTick;
       enclosing.state = isPlain || this.#isAfterWait ? "timed out" : "won";
+      this.#undecided.delete(enclosing);
       this.#inherited = this.#inherited?.filter((each) => each !== enclosing);
       for (const markDecided of markers) markDecided(members[index]!);
       // A retry forgets a call's failure, and must then be free to get another winner.
@@ -86,7 +105,10 @@ export class ObservedRaces implements RaceObserver {
       if (member instanceof ObservedPromise) member.whenSettled(...callbacks);
       else member.then(...callbacks);
     }
-    const result = race(members);
+    // A race passes its own resolve function to each member, and so to one that never settles.
+    const spy = ObservedPromise.create("", () => undefined);
+    const result = race([...members, spy]);
+    this.#undecided.set(enclosing, { slots: name, resolve: spy.resolvers[0] as UndecidedRace["resolve"] });
     const markers = members.flatMap((member) => (member instanceof ObservedPromise ? member.followLatestRace() : []));
     if (record?.winner === undefined) return result;
     result.catch(() => undefined);

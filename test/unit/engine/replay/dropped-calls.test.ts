@@ -98,6 +98,20 @@ describe("a workflow that pauses", () => {
     expect(thread.effects).toEqual([]);
   });
 
+  test.each<[string, Program]>([
+    ["a wait", sleep],
+    ["a wait in an async function", async (ctx) => await sleep(ctx)],
+  ])("is not continued by a plain timer that races %s", async (_, wait) => {
+    const thread = new TestThread();
+    const program: Program = async (ctx) => {
+      await Promise.race([wait(ctx), thread.delay(5_000)]);
+      await ctx.task("ship", thread.act, "ship");
+    };
+    await thread.run(guarded(thread, program));
+    await thread.ports.advance(10_000);
+    expect(thread.effects).toEqual([]);
+  });
+
   test("unwinds a task that awaits a wait only after that has been dropped", async () => {
     const thread = new TestThread();
     const program: Program = (ctx) => {
@@ -161,6 +175,18 @@ describe("a loop that swallows a pause", () => {
       await (retryLater(ctx) as Promise<void>).catch(() => undefined);
       await Promise.allSettled(items.map((id) => Promise.resolve(id).then(send)));
       await Promise.allSettled(items.map(send));
+      thread.effects.push("unwound");
+    };
+    await thread.run(program);
+    expect(thread.effects).toEqual(["unwound"]);
+  });
+
+  test("is not assumed for the jobs of a queue, each of which starts in the context of the last", async () => {
+    const thread = new TestThread();
+    const program: Program = async (ctx) => {
+      await (retryLater(ctx) as Promise<void>).catch(() => undefined);
+      for (let id = 0; id < 50; id++) await ctx.task({ name: "send", id }, () => id).catch(() => undefined);
+      for (let id = 0; id < 50; id++) await ctx.task("mail", String, id).catch(() => undefined);
       thread.effects.push("unwound");
     };
     await thread.run(program);
