@@ -5,6 +5,8 @@ import { invalid } from "../../../src/errors.ts";
 import { type WaitReason, waitReasons } from "../../../src/run/api/run-response-types.ts";
 import type { SearchRequest, SearchRunsRequest } from "../../../src/run/api/thread-search-and-store-api.ts";
 import type { RunStatus } from "../../../src/run/run-record.ts";
+import type { RepairRequest } from "../../../src/run/api/repair-runs.ts";
+import { omitUndefined } from "../../../src/server/http/request-body.ts";
 import { parseTimeOrAge } from "../../settings/parse-time.ts";
 import { parseMetadata } from "./json-arguments.ts";
 
@@ -73,13 +75,22 @@ export function parseRunFilters(flags: RunFilterFlags): SearchRunsRequest {
   };
 }
 
+/** Returns the filters of a repair, which refuses one without a value. */
+export function parseRepairFilters(flags: RunFilterFlags & { readonly children?: boolean }): RepairRequest["where"] {
+  return { ...omitUndefined(parseRunFilters(flags)), excludeChildren: !flags.children };
+}
+
 export function hasRunFilter(flags: RunFilterFlags): boolean {
   return Object.values(parseRunFilters(flags)).some((value) => value !== undefined);
 }
 
 function parseMetadataFilters(texts: readonly string[]): Pick<SearchRequest<never>, "metadata" | "metadataText"> {
   const isJson = (text: string) => /^\s*[{@]/.test(text);
-  const exact = texts.filter(isJson).flatMap((text) => Object.entries(parseMetadata(text)));
+  const exact = texts.filter(isJson).flatMap((text) => {
+    const entries = Object.entries(parseMetadata(text));
+    if (entries.length === 0) throw invalid("--metadata", "is empty, so it would match everything", "empty-filter");
+    return entries;
+  });
   const pairs = texts
     .filter((text) => !isJson(text))
     .map((text) => {

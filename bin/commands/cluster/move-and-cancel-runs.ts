@@ -7,7 +7,7 @@ import { moveRun } from "../../../src/run/api/move-run-to-version.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import { formatTable } from "../output.ts";
-import { addRunFilters, hasRunFilter, parseRunFilters, type RunFilterFlags } from "./filter-flags.ts";
+import { addRunFilters, hasRunFilter, parseRepairFilters, type RunFilterFlags } from "./filter-flags.ts";
 import { type ConfirmFlags, repairGroup } from "./repair-group.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
@@ -78,7 +78,7 @@ function addAction(command: Command, action: Action): void {
 
 function cancelGroup(command: Command, options: Options): Promise<void> {
   if (options.from !== undefined) throw invalid("--from", "requires --stranded");
-  const where = { ...parseRunFilters(options), excludeChildren: !options.children };
+  const where = parseRepairFilters(options);
   return withRunsClient(command, (client, output) => repairGroup(client, output, { action: "cancel", where }, options));
 }
 
@@ -87,6 +87,7 @@ function checkSelection(runId: string | undefined, { stranded, graph, from, dryR
   if (runId !== undefined && ((stranded ?? graph ?? from ?? dryRun) !== undefined || hasRunFilter(others)))
     throw invalid("run", "cannot be combined with --stranded, --from, --dry-run or filters");
   if (hasRunFilter(others)) throw invalid("--stranded", "takes only the filters --graph and --from");
+  if (graph === "" || from === "") throw invalid(graph === "" ? "--graph" : "--from", "is empty", "empty-filter");
 }
 
 /** A run that fails does not stop the others. */

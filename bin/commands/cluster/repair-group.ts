@@ -2,15 +2,11 @@
 
 import process from "node:process";
 import { AgentmaticError, type ErrorValue } from "../../../src/errors.ts";
-import {
-  applyRepairs,
-  type PlannedRepair,
-  previewRepairs,
-  type RepairPlan,
-  type RepairRequest,
-} from "../../../src/run/api/repair-runs.ts";
+import { escapeLine } from "../../../adapters/host/logging/escape-controls.ts";
+import type { PlannedRepair, RepairOutcome, RepairPlan } from "../../../src/run/api/repair-planner.ts";
+import { applyRepairs, previewRepairs, type RepairRequest } from "../../../src/run/api/repair-runs.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
-import { summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
+import { countOutcomes, summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
 import { formatCount } from "../format-count.ts";
 import { formatTable, type Output } from "../output.ts";
 import { askToConfirm, canAsk } from "./ask.ts";
@@ -25,6 +21,8 @@ interface Result extends Pick<PlannedRepair, "effects"> {
   readonly run: RunView;
   /** The reason why the run was left out. */
   readonly skipped?: string | undefined;
+  readonly result?: RepairOutcome["result"] | undefined;
+  /** One of these is set if the result is `applied`. */
   readonly retried?: true;
   readonly restarted?: true;
   readonly cancelled?: true;
@@ -41,7 +39,12 @@ export async function repairGroup(
   request: RepairRequest,
   flags: ConfirmFlags,
 ): Promise<void> {
-  const plan = await previewRepairs(runs, request, { onProgress: reportProgress(output, "checked") });
+  const progress = { onProgress: reportProgress(output, "checked") };
+  let plan = await previewRepairs(runs, request, progress);
+  if (leavesParentsFailed(plan) && !request.parents && !flags.yes && !flags.dryRun) {
+    const question = "Some of these runs are children of failed runs. Retry those parents, which continues them?";
+    if (await askToConfirm(output, question)) plan = await previewRepairs(runs, { ...request, parents: true }, progress);
+  }
   await confirmAndApply(runs, output, plan, flags);
 }
 
@@ -54,7 +57,7 @@ export async function confirmAndApply(
 ): Promise<void> {
   const participle = participles[previewed.options.action];
   const plan = yes || dryRun ? previewed : await confirm(output, previewed);
-  const outcomes = dryRun ? [] : await applyRepairs(runs, plan, { onProgress: reportProgress(output, participle) });
+  const outcomes = dryRun ? [] : await applyRepairs(runs, plan, { onProgress: reportProgress(output, "processed") });
   const byRun = new Map(outcomes.map((outcome) => [outcome.runId, outcome]));
   const results = plan.runs.map(({ run, skipped, effects }): Result => {
     const outcome = byRun.get(run.runId);
@@ -62,25 +65,37 @@ export async function confirmAndApply(
       run,
       effects,
       skipped: skipped?.reason,
+      result: outcome?.result,
       error: outcome?.error,
-      ...(outcome && !outcome.error && { [participle]: true }),
+      ...(outcome?.result === "applied" && { [participle]: true }),
     };
   });
-  const done = dryRun ? `would be ${participle}` : participle;
-  const refused = outcomes.filter(({ error }) => error).length;
+  const counts = countOutcomes(outcomes);
+  const labels = {
+    applied: dryRun ? `would be ${participle}` : participle,
+    repeated: `already ${participle}`,
+    outdated: "changed since the preview",
+    refused: "refused",
+  };
   output.print({ results }, () => {
     if (results.length === 0) return "no matching runs";
-    const rows = results.map(({ run, skipped, error }) => [
+    const rows = results.map(({ run, skipped, result = "applied", error }) => [
       run.runId,
       run.graph.name,
       run.error?.code ?? "",
-      skipped ? `skipped: ${skipped}` : error ? `${error.code}: ${error.message}` : done,
+      skipped ? `skipped: ${skipped}` : error ? `${error.code}: ${error.message}` : labels[result],
     ]);
     const skipped = results.filter((result) => result.skipped).length;
-    const total = `${results.length - skipped - refused} ${done}, ${skipped} skipped${refused > 0 ? `, ${refused} refused` : ""}`;
+    const total = [
+      `${dryRun ? results.length - skipped : counts.applied} ${labels.applied}`,
+      `${skipped} skipped`,
+      ...(["repeated", "outdated", "refused"] as const).flatMap((name) =>
+        counts[name] > 0 ? `${counts[name]} ${labels[name]}` : [],
+      ),
+    ].join(", ");
     return [formatTable(["RUN", "GRAPH", "ERROR", "RESULT"], rows), "", ...describePlan(plan), total].join("\n");
   });
-  if (refused > 0) process.exitCode = 1;
+  if (counts.refused > 0) process.exitCode = 1;
 }
 
 /**
@@ -105,21 +120,27 @@ async function confirm(output: Output, plan: RepairPlan): Promise<RepairPlan> {
   );
 }
 
-function describePlan({ runs }: RepairPlan): string[] {
-  const { effects, skipped } = summarizeRepairs(runs);
+function leavesParentsFailed({ options, runs }: RepairPlan): boolean {
+  return options.action === "retry" && runs.some(({ skipped, leavesParentFailed }) => leavesParentFailed && !skipped);
+}
+
+function describePlan(plan: RepairPlan): string[] {
+  const { effects, messages, skipped } = summarizeRepairs(plan.runs);
   return [
+    ...messages.map(({ text, count }) => `${formatCount(count, "run")} failed with: ${text}`),
     ...effects.map(({ text, count }) => `${formatCount(count, "run")}: ${text}`),
     ...skipped.map(
       ({ reason, message, runIds }) => `${formatCount(runIds.length, "run")} skipped (${reason}): ${message}`,
     ),
-  ];
+    ...(leavesParentsFailed(plan) ? ["To retry the failed parents instead, add --parents."] : []),
+  ].map(escapeLine);
 }
 
-function reportProgress(output: Output, participle: string): (done: number, total: number) => void {
+function reportProgress(output: Output, verb: string): (done: number, total: number) => void {
   let reportedMs = performance.now();
   return (done, total) => {
     if (performance.now() - reportedMs < progressIntervalMs) return;
     reportedMs = performance.now();
-    output.note(`${participle} ${done} of ${total}`);
+    output.note(`${verb} ${done} of ${total}`);
   };
 }

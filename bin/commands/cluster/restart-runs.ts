@@ -2,12 +2,17 @@
 
 import type { Command } from "commander";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import { addRunFilters, hasRunFilter, parseRunFilters, type RunFilterFlags } from "./filter-flags.ts";
+import { planRepairs } from "../../../src/run/api/repair-planner.ts";
+import { toRepairClient } from "../../../src/run/api/repair-runs.ts";
+import { addRunFilters, hasRunFilter, parseRepairFilters, type RunFilterFlags } from "./filter-flags.ts";
 import { type ConfirmFlags, confirmAndApply, repairGroup } from "./repair-group.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { addStoreFlags } from "./store-connection.ts";
 
-const options = { action: "restart" } as const;
+interface RestartFlags extends RunFilterFlags, ConfirmFlags {
+  readonly children?: boolean;
+  readonly repeatUnknown?: boolean;
+}
 
 export function addRestart(runs: Command): void {
   addRunFilters(addStoreFlags(runs.command("restart [run]")), ["failed", "dead", "cancelled"])
@@ -15,28 +20,21 @@ export function addRestart(runs: Command): void {
       "execute a failed, cancelled or dead run again from its input, or all failed and dead runs that match the filters",
     )
     .option("--children", "also select child runs, unless their parent is selected")
+    .option("--repeat-unknown", "also start tasks with one attempt again that may have had their effect")
     .option("--yes", "repeat finished work without asking")
     .option("--dry-run", "show what would run again, and change nothing")
-    .action(
-      async (
-        runId: string | undefined,
-        flags: RunFilterFlags & ConfirmFlags & { children?: boolean },
-        command: Command,
-      ) => {
-        if ((runId !== undefined) === hasRunFilter(flags))
-          throw invalid("run", "give either a run ID, or filters such as --graph or --error");
-        await withRunsClient(command, async (client, output) => {
-          const where = { ...parseRunFilters(flags), excludeChildren: !flags.children };
-          if (runId === undefined) return await repairGroup(client, output, { ...options, where }, flags);
-          const preview = await client.previewRepair(runId, options);
-          if (preview.skipped) throw new AgentmaticError("FailedPrecondition", preview.skipped.message);
-          await confirmAndApply(
-            client,
-            output,
-            { options, runs: [{ runId, run: await client.get(runId), ...preview }] },
-            flags,
-          );
-        });
-      },
-    );
+    .action(async (runId: string | undefined, flags: RestartFlags, command: Command) => {
+      if ((runId !== undefined) === hasRunFilter(flags))
+        throw invalid("run", "give either a run ID, or filters such as --graph or --error");
+      // An operator who names one run is told of an unknown outcome before the confirmation.
+      const options = { action: "restart", repeatUnknown: flags.repeatUnknown || runId !== undefined } as const;
+      await withRunsClient(command, async (client, output) => {
+        if (runId === undefined)
+          return await repairGroup(client, output, { ...options, where: parseRepairFilters(flags) }, flags);
+        const plan = await planRepairs(toRepairClient(client), [await client.get(runId)], options, {});
+        const { skipped } = plan.runs[0]!;
+        if (skipped) throw new AgentmaticError("FailedPrecondition", skipped.message);
+        await confirmAndApply(client, output, plan, flags);
+      });
+    });
 }

@@ -15,6 +15,7 @@ export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm" |
   readonly index?: number;
   readonly within?: string;
   readonly restartStep?: boolean;
+  readonly repeatUnknown?: boolean;
   readonly yes?: boolean;
   readonly dryRun?: boolean;
 }
@@ -42,9 +43,16 @@ export async function retryOneRun(
   if (!from) {
     const preview = await previewPlainRetry(runs, runId);
     output.note(preview && describe(preview));
+    const mustAsk = preview?.unknownOutcomes && canAsk(output) && !flags.yes && !flags.repeatUnknown;
+    if (mustAsk && !(await askToConfirm(output, "Start it again?")))
+      throw refuseRetry("outcome-unknown", "it was not confirmed. Add --repeat-unknown");
   } else if (confirm === undefined) options = await decide(runs, output, runId, options, flags.yes === true);
   const run = await runs.retry(runId, options);
   output.print(run, () => `${run.runId} ${run.status}`);
+  // The retry has been stored, so a parent that cannot be read is no reason to fail.
+  const parent = run.parentRunId === undefined ? undefined : await runs.get(run.parentRunId).catch(() => undefined);
+  if (parent?.status === "failed" || parent?.status === "dead")
+    output.note(`Its parent stays failed. Retry it with: agentmatic runs retry ${quoteArgument(parent.runId)}${storeFlag}`);
 }
 
 /** Returns undefined if the server is too old, if the caller may not see the run's content, or if the retry will be refused anyway. */
@@ -97,8 +105,8 @@ async function decide(
       );
     return await decide(runs, output, runId, { ...options, siblings }, isConfirmed);
   }
-  const losesWork = preview.discarded.some(({ status }) => status === "finished");
-  if (!isConfirmed && (preview.needsConfirm || (canAsk(output) && losesWork))) {
+  const isRisky = preview.unknownOutcomes !== undefined || preview.discarded.some(({ status }) => status === "finished");
+  if (!isConfirmed && (preview.needsConfirm || (canAsk(output) && isRisky))) {
     if (!(await askToConfirm(output, "Discard this and retry?")))
       throw refuseRetry("needs-confirm", `it was not confirmed. Add --yes, or --confirm ${preview.confirm}`);
   }

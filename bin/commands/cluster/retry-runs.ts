@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { type ErrorCode, errorCodes, invalid } from "../../../src/errors.ts";
-import { addRunFilters, hasRunFilter, parseRunFilters, type RunFilterFlags } from "./filter-flags.ts";
+import { addRunFilters, hasRunFilter, parseRepairFilters, type RunFilterFlags } from "./filter-flags.ts";
 import { repairGroup } from "./repair-group.ts";
 import { type OneRunFlags, retryOneRun } from "./retry-one-run.ts";
 import { withRunsClient } from "./server-connection.ts";
@@ -11,6 +11,7 @@ import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 interface RetryFlags extends RunFilterFlags, OneRunFlags {
   readonly errorCode?: readonly ErrorCode[];
   readonly children?: boolean;
+  readonly parents?: boolean;
 }
 
 export function addRetry(runs: Command): void {
@@ -39,6 +40,8 @@ export function addRetry(runs: Command): void {
     .option("--confirm <value>", "like --yes: discard what the --dry-run that printed this value has shown")
     .addOption(new Option("--error-code <code...>", "filter by the error's code").choices(Object.keys(errorCodes)))
     .option("--children", "also select child runs, unless their parent is retried")
+    .option("--parents", "retry the failed parents of the selected child runs instead, which continues those children")
+    .option("--repeat-unknown", "also start tasks with one attempt again that may have had their effect")
     .option("--after-cleanup", "also continue runs whose cleanup handler has run, without what that has released")
     .option("--dry-run", "show what would be retried or discarded, and change nothing")
     .action(async (runId: string | undefined, flags: RetryFlags, command: Command) => {
@@ -46,11 +49,12 @@ export function addRetry(runs: Command): void {
       await withRunsClient(command, (client, output) => {
         if (runId !== undefined)
           return retryOneRun(client, output, runId, { ...flags, storeFlag: storeFlagOf(command) });
-        const { afterCleanup, siblings, errorCode: errorCodes, children } = flags;
+        const { afterCleanup, siblings, repeatUnknown, parents, errorCode: errorCodes } = flags;
         // A dead run may crash its worker again, so it has to be selected by its status or its error.
-        const { status: statuses = flags.error === undefined ? ["failed" as const] : undefined } = flags;
-        const where = { ...parseRunFilters(flags), statuses, errorCodes, excludeChildren: !children };
-        return repairGroup(client, output, { action: "retry", afterCleanup, siblings, where }, flags);
+        const statuses = flags.error === undefined && { statuses: ["failed" as const] };
+        const filters = parseRepairFilters({ ...flags, children: flags.children || parents === true });
+        const where = { ...statuses, ...filters, ...(errorCodes && { errorCodes }) };
+        return repairGroup(client, output, { action: "retry", afterCleanup, siblings, repeatUnknown, parents, where }, flags);
       });
     });
 }
@@ -58,7 +62,7 @@ export function addRetry(runs: Command): void {
 function checkSelection(runId: string | undefined, flags: RetryFlags): void {
   const hasFilter = hasRunFilter(flags) || flags.errorCode !== undefined;
   if (runId !== undefined) {
-    if (hasFilter || flags.children) throw invalid("run", "cannot be combined with filters");
+    if (hasFilter || flags.children || flags.parents) throw invalid("run", "cannot be combined with filters");
     return;
   }
   if (!hasFilter) throw invalid("run", "is required unless filters such as --graph, --error or --since select runs");

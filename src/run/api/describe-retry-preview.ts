@@ -4,7 +4,9 @@ import type { DiscardedCall, RetryPreview } from "./retry-api.ts";
 const maxListedNames = 8;
 
 /** Returns one sentence or two for each thing that an operator should know before the retry. */
-export function describeRetryPreview({ discarded, siblingCount, cleanedUp, finalFailure }: RetryPreview): string[] {
+export function describeRetryPreview(preview: RetryPreview): string[] {
+  const { discarded, siblingCount, cleanedUp, finalFailure, unknownOutcomes = [] } = preview;
+  const unknown = describeUnknownOutcomes(unknownOutcomes);
   const list = (label: string, isListed: (call: DiscardedCall) => boolean, consequence = "") => {
     const calls = discarded.filter(isListed);
     return calls.length > 0 ? [`${label}: ${listCalls(calls)}.${consequence && ` ${consequence}`}`] : [];
@@ -12,6 +14,7 @@ export function describeRetryPreview({ discarded, siblingCount, cleanedUp, final
   const answerCount = discarded.filter(({ status }) => status === "answered").length;
   const siblings = siblingCount === 1 ? "1 later call" : `${siblingCount} later calls`;
   return [
+    ...(unknown ? [`This retry starts a task a second time: ${unknown}. Check that first.`] : []),
     ...(finalFailure ? [describeFinalFailure(finalFailure)] : []),
     ...list("Runs again with the same idempotency key", ({ newKey }) => !newKey),
     ...list(
@@ -47,6 +50,16 @@ export function describeFinalFailure({ name, from }: NonNullable<RetryPreview["f
     ? "Retry from that task, or from an earlier one."
     : "Retry a workflow from an earlier task, or start a new run.";
   return `A plain retry can only replay the failure of "${name}", because another call followed it. ${advice}`;
+}
+
+/** Returns a clause about tasks with one attempt, or undefined if there are none. */
+export function describeUnknownOutcomes(names: readonly string[]): string | undefined {
+  if (names.length === 0) return undefined;
+  const listed = names.slice(0, maxListedNames).map((name) => (name ? `"${name}"` : "a task"));
+  const subject = listed.join(", ") + (names.length > maxListedNames ? " and others" : "");
+  return names.length === 1
+    ? `${subject} allows one attempt, and may have had its effect`
+    : `${subject} allow one attempt, and may have had their effects`;
 }
 
 /** Counts the calls of one name, since a loop can have thousands. */

@@ -43,7 +43,7 @@ const itemScope = {
 } as const;
 const item = { namespace: true, key: true, ...itemScope } as const;
 const retry = optionsOf<RetryOptions>({ from: true, siblings: true, confirm: true, afterCleanup: true });
-const repair = { action: true, afterCleanup: true, siblings: true } as const;
+const repair = { action: true, afterCleanup: true, siblings: true, repeatUnknown: true } as const;
 const thread = optionsOf<Data.ThreadRequest>({ threadId: true, ...reader });
 /** A server names the credentials that sent a run or an answer. */
 type Attributed = { readonly subject?: string };
@@ -131,7 +131,7 @@ export const reusedResponses: readonly ReusedResponse[] = [
       runId: true, threadId: true, graph: true, status: true, attempt: true, active: true, cancelRequested: true, createdAtMs: true,
       endedAtMs: true, caller: true, user: true, metadata: true, correlationId: true, workerId: true, checkpointId: true, error: true,
       history: true, waiting: true, rejection: true, superseded: true, notice: true, after: true, isAnswerPending: true, parentRunId: true,
-      answer: true, unhandledSignals: true, resumeKey: true,
+      answer: true, unhandledSignals: true, resumeKey: true, repairResult: true,
     } satisfies OptionNames<Runs.RunView>,
   },
   {

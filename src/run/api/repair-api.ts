@@ -17,6 +17,8 @@ export interface RepairOptions {
    * another `id` or a parallel start are kept, and a run with any other such call is skipped.
    */
   readonly siblings?: "keep" | "rerun" | undefined;
+  /** Also repairs a run in which a task with `maxAttempts: 1` may have had its effect, and starts that task again. Default: false. */
+  readonly repeatUnknown?: boolean | undefined;
 }
 
 export interface ConfirmedRepairOptions extends RepairOptions {
@@ -34,15 +36,27 @@ export interface RepairPreview {
   readonly discardsWork: boolean;
   /** A token that identifies this failure of the run, to pass to `repair`. Empty if the run is skipped. */
   readonly confirm: string;
+  /** For a retry or restart of a run with a `key`. Repair the runs of one `line` one at a time, by ascending `position`. */
+  readonly order?: { readonly line: string; readonly position: number } | undefined;
 }
+
+/**
+ * What a call of `repair` did.
+ *
+ * - `applied`: this call has retried, restarted or cancelled the run.
+ * - `repeated`: nothing, because an earlier call has applied the same repair. That may have been someone else's.
+ * - `outdated`: nothing, because the run has ended, been continued in another way, or been replaced since the preview.
+ */
+export type RepairResult = "applied" | "repeated" | "outdated";
 
 /** Throws `InvalidArgument`, also for an unknown option. */
 export function checkRepairOptions(options: RepairOptions & Partial<ConfirmedRepairOptions>): void {
   checkObject("options", options);
-  checkNames("", options, { action: true, afterCleanup: true, siblings: true, confirm: true });
-  const { action, afterCleanup = false, siblings, confirm } = options;
+  checkNames("", options, { action: true, afterCleanup: true, siblings: true, repeatUnknown: true, confirm: true });
+  const { action, afterCleanup = false, siblings, repeatUnknown = false, confirm } = options;
   checkOneOf("action", action ?? "", ["retry", "restart", "cancel"]);
   checkBoolean("afterCleanup", afterCleanup);
+  checkBoolean("repeatUnknown", repeatUnknown);
   checkOneOf("siblings", siblings, ["keep", "rerun"]);
   if (confirm !== undefined && typeof confirm !== "string")
     throw invalid("confirm", "must be the confirm value of a preview");

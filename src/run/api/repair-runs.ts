@@ -3,20 +3,22 @@ import {
   AgentmaticError,
   checkNames,
   type ErrorCode,
-  type ErrorValue,
   errorValue,
+  invalid,
   type OptionNames,
 } from "../../errors.ts";
-import { checkObject } from "../request/field-validators.ts";
+import { checkBoolean, checkObject, isObject } from "../request/field-validators.ts";
 import { withMiddleware } from "./middleware.ts";
-import { checkRepairOptions, type RepairOptions, type RepairPreview } from "./repair-api.ts";
+import { checkRepairOptions } from "./repair-api.ts";
+import { applyRepairPlan, planRepairs, type RepairClient, type RepairOutcome, type RepairPlan, type RepairPlanOptions, type RepairProgress } from "./repair-planner.ts";
 import type { RunsApi, RunView } from "./runs-api.ts";
 import type { SearchRunsRequest } from "./thread-search-and-store-api.ts";
 
-export interface RepairRequest extends RepairOptions {
+export interface RepairRequest extends RepairPlanOptions {
   /**
    * The filters of `searchRuns`, such as `{ graph, errorGroup }`. `statuses` defaults to failed and dead runs, or with `cancel`
-   * to unfinished ones. `excludeChildren` defaults to false; a child whose parent matches is left to that parent.
+   * to unfinished ones. `excludeChildren` defaults to false; a child whose parent matches is left to that parent. A filter that
+   * is present must have a value: `undefined`, `{}` and `[]` are refused.
    */
   readonly where: Omit<SearchRunsRequest, "after" | "limit"> & {
     /** Only the runs whose error has one of these codes. */
@@ -24,32 +26,8 @@ export interface RepairRequest extends RepairOptions {
   };
 }
 
-/** The previews of a group of runs, oldest first. It is JSON, so it can be stored or reviewed before it is applied. */
-export interface RepairPlan {
-  readonly options: RepairOptions;
-  readonly runs: readonly PlannedRepair[];
-}
-
-export interface PlannedRepair extends RepairPreview {
-  readonly runId: string;
-  /** The run as the search found it. */
-  readonly run: RunView;
-}
-
-export interface RepairOutcome {
-  readonly runId: string;
-  /** Why the repair was refused. Absent if it was applied, by this call or an earlier one. */
-  readonly error?: ErrorValue;
-}
-
-export interface RepairProgress {
-  readonly signal?: AbortSignal | undefined;
-  /** Called after each run. */
-  readonly onProgress?: ((done: number, total: number) => void) | undefined;
-}
-
 const pageSize = 200;
-const concurrency = 4;
+const fatalCodes: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded", "Unauthenticated", "PermissionDenied", "Unsupported"];
 
 /** Filter names are validated here too, because a custom API may ignore an unknown filter, which would select every run. */
 const filterNames: OptionNames<RepairRequest["where"]> = {
@@ -90,9 +68,8 @@ export async function previewRepairs(
   { where, ...options }: RepairRequest,
   progress: RepairProgress = {},
 ): Promise<RepairPlan> {
-  checkRepairOptions(options);
-  checkObject("where", where);
-  checkNames("where.", where, filterNames, filterHints);
+  checkPlanOptions(options);
+  checkFilters(where);
   const api = withMiddleware(runs, {});
   const usual =
     options.action === "cancel" ? (["queued", "running", "interrupted"] as const) : (["failed", "dead"] as const);
@@ -105,18 +82,12 @@ export async function previewRepairs(
       if (!errorCodes || errorCodes.some((code) => code === run.error?.code)) found.set(run.runId, run);
     after = page.next;
   } while (after !== undefined);
-  // A search by line returns runs in the line's order, so reversing the usual newest-first order is not enough.
-  const oldestFirst = [...found.values()].reverse().sort((a, b) => a.createdAtMs - b.createdAtMs);
-  const previewed = await mapRuns([oldestFirst], progress, async (run) => {
-    const preview = await api.previewRepair(run.runId, options, progress.signal).catch(skipAfterError);
-    return { runId: run.runId, run, ...preview };
-  });
-  return { options, runs: leaveChildrenToParents(previewed) };
+  return await planRepairs(toRepairClient(runs, progress), [...found.values()].reverse(), options, progress);
 }
 
 /**
- * Applies a plan to its runs that are not skipped. A refusal does not stop the other runs. After an error, apply the same plan
- * again: no run is repaired twice.
+ * Applies a plan to its runs that are not skipped, and says for each what that did. The runs of one key are repaired in their order.
+ * A refusal does not stop the runs of other keys. After an error, apply the same plan again: no run is repaired twice.
  *
  * @throws `Unavailable`, `Unauthenticated` or `PermissionDenied`, which every other run would get too.
  */
@@ -125,72 +96,39 @@ export async function applyRepairs(
   plan: RepairPlan,
   progress: RepairProgress = {},
 ): Promise<RepairOutcome[]> {
+  return await applyRepairPlan(toRepairClient(runs, progress), plan, progress);
+}
+
+export function toRepairClient(runs: RunsApi, { signal }: RepairProgress = {}): RepairClient<RunView> {
   const api = withMiddleware(runs, {});
-  const selected = plan.runs.filter(({ skipped }) => !skipped);
-  const stages = plan.options.action === "cancel" ? orderCancellations(selected) : [selected];
-  return await mapRuns(stages, progress, ({ runId, confirm }) =>
-    api.repair(runId, { ...plan.options, confirm }, progress.signal).then(
-      () => ({ runId }),
-      (thrown: unknown) => ({ runId, error: errorOfOneRun(thrown) }),
-    ),
-  );
-}
-
-/** Skips a child whose parent is repaired too, because the parent's repair continues, replaces or cancels its children. */
-function leaveChildrenToParents(runs: readonly PlannedRepair[]): PlannedRepair[] {
-  const repairedIds = new Set(runs.flatMap(({ runId, skipped }) => (skipped ? [] : [runId])));
-  const left = skip({
-    reason: "child",
-    message: "The parent run is selected too, and decides what happens to its child.",
-  });
-  return runs.map((each) => (repairedIds.has(each.run.parentRunId ?? "") ? { ...each, ...left } : each));
-}
-
-/** Cancelling a run lets the next one of its key, limit or thread start, so the queued runs are cancelled first, newest to oldest. */
-function orderCancellations(oldestFirst: readonly PlannedRepair[]): PlannedRepair[][] {
-  const isQueued = ({ run }: PlannedRepair) => run.status === "queued";
-  return [oldestFirst.filter(isQueued).reverse(), oldestFirst.filter((each) => !isQueued(each))];
-}
-
-function skipAfterError(thrown: unknown): RepairPreview {
-  const { code, message } = errorOfOneRun(thrown);
-  return skip({ reason: code === "ResidencyViolation" ? "residency" : "unreadable", message });
-}
-
-function skip(skipped: RepairPreview["skipped"]): RepairPreview {
-  return { skipped, effects: [], discardsWork: false, confirm: "" };
-}
-
-function errorOfOneRun(thrown: unknown): ErrorValue {
-  if (AgentmaticError.is(thrown, "Unavailable", "Unauthenticated", "PermissionDenied", "Unsupported")) throw thrown;
-  return errorValue(AgentmaticError.from(thrown));
-}
-
-/** Starts the calls in order, and finishes each stage before the next. After an error, it awaits the calls in flight and throws. */
-async function mapRuns<Run, Result>(
-  stages: readonly (readonly Run[])[],
-  { signal, onProgress }: RepairProgress,
-  call: (run: Run) => Promise<Result>,
-): Promise<Result[]> {
-  const results: Result[] = [];
-  const errors: unknown[] = [];
-  const total = stages.flat().length;
-  let [started, done] = [0, 0];
-  const work = async (queue: Iterable<Run>) => {
-    for (const run of queue) {
-      signal?.throwIfAborted();
-      if (errors.length > 0) return;
-      results[started++] = await call(run);
-      done++;
-      onProgress?.(done, total);
-    }
+  return {
+    get: (runId) => api.get(runId, signal),
+    preview: (runId, options) => api.previewRepair(runId, options, signal),
+    // A custom API need not tell the results apart.
+    repair: async (runId, options) => (await api.repair(runId, options, signal)).repairResult ?? "applied",
+    toRefusal(thrown) {
+      if (signal?.aborted || AgentmaticError.is(thrown, ...fatalCodes)) throw thrown;
+      return errorValue(AgentmaticError.from(thrown));
+    },
   };
-  for (const stage of stages) {
-    const queue = stage.values();
-    await Promise.all(
-      Array.from({ length: concurrency }, () => work(queue).catch((thrown: unknown) => errors.push(thrown))),
-    );
+}
+
+function checkPlanOptions({ parents = false, ...options }: RepairPlanOptions): void {
+  checkRepairOptions(options);
+  checkBoolean("parents", parents);
+  if (parents && options.action !== "retry") throw invalid("parents", 'requires the action "retry"');
+}
+
+/** A search ignores a filter without a value, so a variable that is undefined by mistake would widen the repair. */
+function checkFilters(where: RepairRequest["where"]): void {
+  checkObject("where", where);
+  const { excludeChildren: _children, readerRegion: _region, ...filters } = where;
+  for (const [name, value] of Object.entries(filters)) {
+    const isEmpty = (value ?? "") === "" || (typeof value === "object" && Object.keys(value).length === 0);
+    const [unset] = (isObject(value) && Object.entries(value).find(([, item]) => item === undefined)) || [];
+    if (!isEmpty && unset === undefined) continue;
+    const field = `where.${name}${unset === undefined ? "" : `.${unset}`}`;
+    throw invalid(field, "has no value, so it would match every run. Give it one, or leave it out", "empty-filter");
   }
-  if (errors.length > 0) throw errors[0];
-  return results;
+  checkNames("where.", where, filterNames, filterHints);
 }

@@ -78,7 +78,7 @@ const writeOnly: Middleware = {
 const contentFreeFields: ReadonlySet<string> = new Set([
   ...["runId", "threadId", "after", "checkpointId", "correlationId", "workerId", "graph"],
   ...["status", "attempt", "active", "cancelRequested", "createdAtMs", "caller", "history", "waiting", "superseded"],
-  "isAnswerPending",
+  ...["isAnswerPending", "repairResult"],
 ]);
 
 /** Cancelling a finished run returns its record, whose metadata and error message may quote state. */

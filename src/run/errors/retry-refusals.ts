@@ -13,6 +13,7 @@ export type RetryRefusal =
   | "needs-siblings"
   | "needs-confirm"
   | "cleaned-up"
+  | "outcome-unknown"
   | "passes-signal"
   | "passes-child";
 

@@ -4,6 +4,7 @@ import {
   currentGraph,
   endTimeOf,
   noteOf,
+  type Reopening,
   type RunRecord,
   type RunSpec,
   type RunState,
@@ -38,7 +39,12 @@ export function dueState({ pause, ...state }: RunState): RunState {
 }
 
 /** Returns the state of a `failed`, `cancelled` or `dead` run that continues. It is paused and due, and has no outcome. */
-export function reopenedState(run: RunRecord, atMs: number, messageKey?: string): RunState {
+export function reopenedState(
+  run: RunRecord,
+  atMs: number,
+  messageKey?: string,
+  repair?: Reopening["repair"],
+): RunState {
   const { spec, state, headSeq: seq } = run;
   const count = (noteOf(state).reopened?.count ?? 0) + 1;
   const ended = { status: state.status, atMs: endTimeOf(run) };
@@ -49,6 +55,7 @@ export function reopenedState(run: RunRecord, atMs: number, messageKey?: string)
     count,
     ended,
     ...(messageKey !== undefined && { messageKey }),
+    ...(repair && { repair }),
   };
   // It has no `claimableAs`, because it must take its permits again before its claim.
   const pause = { dueMs: 0, topics: [], scope: scopeOf(spec) };

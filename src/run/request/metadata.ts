@@ -26,6 +26,11 @@ export function tenantTerm(tenant: string): string {
   return hashJson({ tenant }, termLength);
 }
 
+/** Returns the term that finds the runs of a workflow's key, also after they have left its line. */
+export function keyTerm(line: string): string {
+  return hashJson({ line }, termLength);
+}
+
 /** Returns the terms that find a thread by the items of a top-level list: one for the list, and one for each item. */
 export function listTerms(key: string, items: readonly Json[]): string[] {
   return [...new Set(items.map((item) => hashJson([key, "contains", item], termLength))), hashJson([key], termLength)];

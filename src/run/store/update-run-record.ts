@@ -14,6 +14,7 @@ export async function updateRunRecord(
   runId: string,
   decide: (record: RunRecord) => RunState | undefined,
   before?: (record: RunRecord, next: RunState) => Promise<void>,
+  onStored?: (replaced: RunRecord) => void,
 ): Promise<RunRecord> {
   for (let tries = 0; tries < maxAttempts; tries++) {
     const record = await store.getRun(runId);
@@ -23,7 +24,9 @@ export async function updateRunRecord(
     if (!next) return record;
     if (before) await before(record, next);
     try {
-      return await store.updateRun(runId, next);
+      const stored = await store.updateRun(runId, next);
+      onStored?.(record);
+      return stored;
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
     }

@@ -10,6 +10,10 @@ import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts"
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import type { RetryPlan } from "../../../storage/waits/resumes/retry-run.ts";
 import { isFailureReplaced } from "../../../storage/waits/thread-runs/is-failure-replaced.ts";
+import { describeUnknownOutcomes } from "../../../run/api/describe-retry-preview.ts";
+import { keyPlaceOf } from "../../../run/run-places.ts";
+import { readLaterRuns } from "../../../storage/waits/lines/read-later-runs.ts";
+import { type Discards, listUnknownOutcomes } from "./list-unknown-outcomes.ts";
 import { START } from "../../graph/execution-plan.ts";
 import { findFailedCall, selectCall } from "./find-failed-call.ts";
 import { listStepCalls, type StepCall } from "./list-step-calls.ts";
@@ -26,18 +30,44 @@ import {
 
 export interface RepairPlan extends Pick<RepairPreview, "effects" | "discardsWork"> {
   readonly retry: RetryPlan;
+  readonly discards: Discards;
 }
 
 const maxListedNames = 8;
 
 /** Throws a retry's refusal if the run cannot be repaired in this way. */
 export async function planRepair(store: RetryStore, run: RunRecord, options: RepairOptions): Promise<RepairPlan> {
-  const { saver } = store;
-  if (await isFailureReplaced(saver, run))
-    throw refuseRetry("replaced", "newer input for its thread or key has replaced it");
+  const { saver, ports } = store;
+  const replaced = () => refuseRetry("replaced", "newer input for its thread or key has replaced it");
+  if (await isFailureReplaced(saver, run)) throw replaced();
   const step = await readFailedStep(saver, run);
+  const place = keyPlaceOf(run);
+  const later = place && (await readLaterRuns(saver, ports, run, place));
+  if (later?.isSuperseded) throw replaced();
   const calls = step ? await listStepCalls(saver, step) : new Map<string, StepCall>();
-  if (options.action === "restart") return await planRestart(saver, run, step, [...calls.values()]);
+  const plan = await (options.action === "restart"
+    ? planRestart(saver, run, step, [...calls.values()])
+    : planContinuation(store, run, step, calls, options));
+  const unknown = describeUnknownOutcomes(await listUnknownOutcomes(store, run, step, plan.discards));
+  if (unknown && !options.repeatUnknown) {
+    const fix = "Check that. To start it again, pass repeatUnknown: true, or --repeat-unknown";
+    throw refuseRetry("outcome-unknown", `${unknown}. ${fix}`);
+  }
+  const warnings = [
+    ...(unknown ? [`Starts a task a second time: ${unknown}.`] : []),
+    ...(later?.hasSucceeded ? ["Later runs of its key have ended, so its effects come after theirs."] : []),
+  ];
+  return { ...plan, effects: [...plan.effects, ...warnings] };
+}
+
+async function planContinuation(
+  store: RetryStore,
+  run: RunRecord,
+  step: StoredCheckpoint | undefined,
+  calls: ReadonlyMap<string, StepCall>,
+  options: RepairOptions,
+): Promise<RepairPlan> {
+  const { saver } = store;
   const cleanup = await describeCleanup(store, run, step);
   if (cleanup && !options.afterCleanup) throw refuseAfterCleanup(cleanup);
   const notes = cleanup ? ["The cleanup handler has run. A retry does not take back what it has released."] : [];
@@ -45,12 +75,12 @@ export async function planRepair(store: RetryStore, run: RunRecord, options: Rep
   if (!step || !failed) {
     const open = [...calls.values()].filter(({ status, finalFailure }) => status === "failed" && !finalFailure);
     const effects = ["Continues where it stopped, and keeps its finished work.", ...list("Runs again", open), ...notes];
-    return { retry: { continuesHead: step !== undefined }, effects, discardsWork: false };
+    return { retry: { continuesHead: step !== undefined }, effects, discardsWork: false, discards: "none" };
   }
   if (!isWorkflowStep(step))
     throw refuseRetry("not-a-workflow", `a retry can only replay the failure of "${failed.name}". Restart the run`);
   const choice = { from: selectCall(calls, failed), siblings: options.siblings ?? "keep", rerunsFailures: true };
-  const { discarded, moved, unclearSiblingCount } = await planRetry(saver, run, step, choice);
+  const { discarded, moved, cleared, unclearSiblingCount } = await planRetry(saver, run, step, choice);
   await checkChildrenOfSubgraphs(store, run, step, moved);
   if (unclearSiblingCount > 0 && !options.siblings) {
     const text = `finished calls without an id followed "${failed.name}", and may not depend on it. Set siblings to "keep" or "rerun"`;
@@ -60,6 +90,7 @@ export async function planRepair(store: RetryStore, run: RunRecord, options: Rep
     retry: planRetryFrom(run, step, choice),
     effects: [...describeDiscarded(discarded), ...notes],
     discardsWork: moved.includes(failed) || discarded.some(isFinished),
+    discards: { moved, cleared },
   };
 }
 
@@ -95,8 +126,8 @@ async function planRestart(
     ...list("Finished work that runs again", calls.filter(isFinished)),
     ...list("Signals that must be sent again", signals),
   ];
-  if (!step) return { retry: { continuesHead: false }, effects, discardsWork: false };
-  return { retry: await startFromInput(saver, run, step), effects, discardsWork: true };
+  if (!step) return { retry: { continuesHead: false }, effects, discardsWork: false, discards: "all" };
+  return { retry: await startFromInput(saver, run, step), effects, discardsWork: true, discards: "all" };
 }
 
 /** A graph merges input into its state, so it returns to the state before the run. */

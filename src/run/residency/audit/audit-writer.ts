@@ -181,16 +181,18 @@ export class AuditWriter {
     runId: string,
     decide: (record: RunRecord) => RunState | undefined,
     beforeEnd?: (record: RunRecord) => Promise<void>,
+    onStored?: (replaced: RunRecord) => void,
   ): Promise<RunRecord> {
     const { store, ports } = this.#options;
     const decideWithTime = (record: RunRecord) => {
       const next = decide(record);
       return next && withEndTime(next, record.spec, ports.clock.wallMs());
     };
-    return updateRunRecord(store, runId, decideWithTime, async (record, next) => {
+    const before = async (record: RunRecord, next: RunState) => {
       if (beforeEnd && isTerminal(next.status)) await beforeEnd(record);
       await this.#beforeEnd(record, next);
-    });
+    };
+    return updateRunRecord(store, runId, decideWithTime, before, onStored);
   }
 
   /** Waits for all pending audit writes. */

@@ -95,6 +95,7 @@ export function redactRun(run: RunView, supplied: CallerSuppliedIds): RunView {
     ...(run.rejection ? { rejection: redactedErrorValue(run.rejection.code) } : {}),
     ...(run.after === undefined ? {} : { after: run.after }),
     ...(run.superseded === undefined ? {} : { superseded: run.superseded }),
+    ...(run.repairResult === undefined ? {} : { repairResult: run.repairResult }),
     history: [],
     ...(run.waiting
       ? { waiting: { reason: run.waiting.reason, message: "Details are only available inside the residency zone." } }

@@ -92,7 +92,7 @@ export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onErro
     return c.json(await c.var.runs.previewRetry(c.req.param("id"), options));
   });
   app.post("/runs/:id/repair-preview", async (c) => {
-    const options = await readBody<RepairOptions>(c.req.raw, ["action", "afterCleanup", "siblings"]);
+    const options = await readBody<RepairOptions>(c.req.raw, ["action", "afterCleanup", "siblings", "repeatUnknown"]);
     return c.json(await c.var.runs.previewRepair(c.req.param("id"), options as RepairOptions));
   });
   app.post("/runs/:id/repair", async (c) => {
@@ -100,6 +100,7 @@ export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onErro
       "action",
       "afterCleanup",
       "siblings",
+      "repeatUnknown",
       "confirm",
     ]);
     return c.json(await c.var.runs.repair(c.req.param("id"), options as ConfirmedRepairOptions));

@@ -8,21 +8,23 @@ export function repairOptionsToWire({
   action,
   afterCleanup = false,
   siblings,
-}: RepairOptions): Pick<wire.RepairRequest, "action" | "afterCleanup" | "siblings"> {
-  return { action, afterCleanup, siblings: siblings ?? "" };
+  repeatUnknown = false,
+}: RepairOptions): Pick<wire.RepairRequest, "action" | "afterCleanup" | "siblings" | "repeatUnknown"> {
+  return { action, afterCleanup, siblings: siblings ?? "", repeatUnknown };
 }
 
 export function repairOptionsFromWire(message: wire.PreviewRepairRequest | wire.RepairRequest): RepairOptions {
-  const { action, afterCleanup, siblings } = message;
-  return { action, afterCleanup, siblings: siblings || undefined } as RepairOptions;
+  const { action, afterCleanup, siblings, repeatUnknown } = message;
+  return { action, afterCleanup, siblings: siblings || undefined, repeatUnknown } as RepairOptions;
 }
 
-export function repairPreviewToWire({ skipped, effects, discardsWork, confirm }: RepairPreview): WirePreview {
+export function repairPreviewToWire({ skipped, effects, discardsWork, confirm, order }: RepairPreview): WirePreview {
   const { reason: skipReason = "", message: skipMessage = "" } = skipped ?? {};
-  return { skipReason, skipMessage, effects: [...effects], discardsWork, confirm };
+  return { skipReason, skipMessage, effects: [...effects], discardsWork, confirm, line: "", position: 0, ...order };
 }
 
 export function repairPreviewFromWire(message: WirePreview): RepairPreview {
-  const { skipReason: reason, skipMessage, effects, discardsWork, confirm } = message;
-  return { ...(reason && { skipped: { reason, message: skipMessage } }), effects, discardsWork, confirm };
+  const { skipReason: reason, skipMessage, effects, discardsWork, confirm, line, position } = message;
+  const order = line && { order: { line, position } };
+  return { ...(reason && { skipped: { reason, message: skipMessage } }), effects, discardsWork, confirm, ...order };
 }

@@ -20,7 +20,7 @@ export function callSelectorFromWire({ name, id, index, within }: wire.CallSelec
 }
 
 export function retryPreviewFromWire(message: wire.PreviewRetryResponse): RetryPreview {
-  const { siblingCount, cleanedUp, needsConfirm, confirm, finalFailure } = message;
+  const { siblingCount, cleanedUp, needsConfirm, confirm, finalFailure, unknownOutcomes } = message;
   const discarded = message.discarded.map(({ name, id, status, newKey, afterFailure }) => ({
     ...(name !== undefined && { name }),
     ...(id !== undefined && { id }),
@@ -28,7 +28,8 @@ export function retryPreviewFromWire(message: wire.PreviewRetryResponse): RetryP
     newKey,
     ...(afterFailure && { afterFailure }),
   }));
-  const preview = { discarded, siblingCount, cleanedUp, needsConfirm, confirm };
+  const unknown = unknownOutcomes.length > 0 && { unknownOutcomes };
+  const preview = { discarded, siblingCount, cleanedUp, needsConfirm, confirm, ...unknown };
   if (!finalFailure) return preview;
   const { name, from } = finalFailure;
   return { ...preview, finalFailure: { name, ...(from && { from: callSelectorFromWire(from) }) } };

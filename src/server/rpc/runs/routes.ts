@@ -203,14 +203,15 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     })),
     previewRetry: unary(async (request, { runs }) => {
       const preview = await runs.previewRetry(request.runId, retryOptionsFromWire(request));
-      return { ...preview, discarded: [...preview.discarded] };
+      return { ...preview, discarded: [...preview.discarded], unknownOutcomes: [...(preview.unknownOutcomes ?? [])] };
     }),
     previewRepair: unary(async (request, { runs }) =>
       repairPreviewToWire(await runs.previewRepair(request.runId, repairOptionsFromWire(request))),
     ),
-    repair: unary(async (request, { runs }) => ({
-      run: runToWire(await runs.repair(request.runId, { ...repairOptionsFromWire(request), confirm: request.confirm })),
-    })),
+    repair: unary(async (request, { runs }) => {
+      const run = await runs.repair(request.runId, { ...repairOptionsFromWire(request), confirm: request.confirm });
+      return { run: runToWire(run), result: run.repairResult ?? "" };
+    }),
     resume: unary(async ({ threadId, answer, encoded, graph, options: runOptions }, caller) => {
       const run = await caller.runs.resume({
         threadId,

@@ -1,6 +1,10 @@
 /** Previews and applies the repair of one run. See `RunsApi.repair`. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import { enterKeyLine, rejectsBusyKey, retryOfBusyKeyError } from "../../../cluster/coordinator/queue/lines/retry-admission.ts";
+import { skipRepair } from "../../../run/api/repair-planner.ts";
+import { keyPlaceOf } from "../../../run/run-places.ts";
+import { listKeyRuns } from "../../../storage/waits/lines/list-key-runs.ts";
 import { planRepair } from "../../../engine/driver/retry/plan-repair.ts";
 import { endingOf } from "../../../engine/driver/retry/prepare-retry.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
@@ -9,6 +13,7 @@ import {
   checkRepairOptions,
   type RepairOptions,
   type RepairPreview,
+  type RepairResult,
 } from "../../../run/api/repair-api.ts";
 import { isHaltedRun } from "../../../run/errors/halting-refusals.ts";
 import { isRetryRefusal, refuseRetry } from "../../../run/errors/retry-refusals.ts";
@@ -18,11 +23,14 @@ import type { RetryPlan } from "../../../storage/waits/resumes/retry-run.ts";
 
 /** A repeated request is recognized until the run has been retried this many times since. */
 const maxRecognizedRetries = 100;
+/** The refusals which say that newer input has taken the run's place. */
+const replacedReasons: readonly unknown[] = ["retry-replaced", "retry-thread-advanced"];
 
 /** The ways in which the runs service changes the run. */
 export interface RepairActions {
   retry(plan: RetryPlan): Promise<unknown>;
-  cancel(): Promise<unknown>;
+  /** Resolves with false if the run had ended, or another request had cancelled it. */
+  cancel(): Promise<boolean>;
 }
 
 export async function previewRepair(
@@ -32,16 +40,19 @@ export async function previewRepair(
 ): Promise<RepairPreview> {
   checkRepairOptions(options);
   if (options.action === "cancel") {
-    if (isEnding(run.state.status) && !isHaltedRun(run)) return skip("ended", "The run has already ended.");
+    if (isEnding(run.state.status) && !isHaltedRun(run)) return skipRepair("ended", "The run has already ended.");
     const effects = ["Stops, together with its attached children. Its checkpoints are kept, so it can be retried."];
     return { effects, discardsWork: false, confirm: confirmationOf(run, options) };
   }
   try {
     const { effects, discardsWork } = await plan(coordinator, run, options);
-    return { effects, discardsWork, confirm: confirmationOf(run, options) };
+    if (await isRejectedByKey(coordinator, run)) return skipRepair("key-busy", retryOfBusyKeyError(run).message);
+    const place = keyPlaceOf(run);
+    const order = place && { order: { line: place.line, position: place.position } };
+    return { effects, discardsWork, confirm: confirmationOf(run, options), ...order };
   } catch (thrown) {
     const { message, details } = AgentmaticError.from(thrown);
-    if (isRetryRefusal(thrown)) return skip(String(details.reason).replace("retry-", ""), message);
+    if (isRetryRefusal(thrown)) return skipRepair(String(details.reason).replace("retry-", ""), message);
     throw thrown;
   }
 }
@@ -52,23 +63,51 @@ export async function repairRun(
   run: RunRecord,
   options: ConfirmedRepairOptions,
   actions: RepairActions,
-): Promise<void> {
+): Promise<RepairResult> {
+  const { action } = options;
+  const previewedCount = findPreviewedCount(run, options);
+  const read = async () => (await coordinator.saver.getRun(run.spec.runId, { omitInput: true })) ?? run;
+  if (action === "cancel") {
+    const isFirst = previewedCount === countReopenings(run) && (await actions.cancel());
+    const { status, cancelRequested } = (await read()).state;
+    // A run that was in its last step may have finished all the same.
+    if (isEnding(status) ? status !== "cancelled" : !(cancelRequested || isFirst)) return "outdated";
+    return isFirst ? "applied" : "repeated";
+  }
+  let current = run;
+  try {
+    if (previewedCount === countReopenings(run)) {
+      await actions.retry({ ...(await plan(coordinator, run, options)).retry, repair: action });
+      return "applied";
+    }
+  } catch (thrown) {
+    // After any other error, this call may have reopened the run itself.
+    if (!AgentmaticError.is(thrown, "FailedPrecondition", "ThreadBusy")) throw thrown;
+    current = await read();
+    if (countReopenings(current) === previewedCount) {
+      if (replacedReasons.includes(thrown.details.reason)) return "outdated";
+      throw thrown;
+    }
+  }
+  // The caller repairs the key's next run now, and the other request may have been cut off before this step.
+  await enterKeyLine(coordinator.lines, current);
+  const { count, repair } = noteOf(current.state).reopened!;
+  return count === previewedCount + 1 && repair === action ? "repeated" : "outdated";
+}
+
+/** Returns how often the run had been reopened at the preview. Throws unless `confirm` belongs to this run and these options. */
+function findPreviewedCount(run: RunRecord, options: ConfirmedRepairOptions): number {
   checkRepairOptions(options);
   if (!options.confirm) throw invalid("confirm", "is required. Preview the repair, and pass the preview's confirm");
-  const count = noteOf(run.state).reopened?.count ?? 0;
+  const count = countReopenings(run);
   const counts = Array.from({ length: Math.min(count, maxRecognizedRetries) + 1 }, (_, age) => count - age);
   const previewed = counts.find((each) => confirmationOf(run, options, each) === options.confirm);
-  if (previewed === undefined)
-    throw refuseRetry("needs-confirm", "confirm is from the preview of another run or other options. Preview it again");
-  if (previewed !== count) return;
-  if (options.action === "cancel") return void (await actions.cancel());
-  try {
-    await actions.retry((await plan(coordinator, run, options)).retry);
-  } catch (thrown) {
-    // A copy of this request may have continued the run meanwhile.
-    if ((await coordinator.saver.getRun(run.spec.runId, { omitInput: true }))?.state.attempt === run.state.attempt)
-      throw thrown;
-  }
+  if (previewed !== undefined) return previewed;
+  throw refuseRetry("needs-confirm", "confirm is from the preview of another run or other options. Preview it again");
+}
+
+function countReopenings({ state }: RunRecord): number {
+  return noteOf(state).reopened?.count ?? 0;
 }
 
 async function plan(coordinator: CoordinatorCore, run: RunRecord, options: RepairOptions) {
@@ -77,15 +116,17 @@ async function plan(coordinator: CoordinatorCore, run: RunRecord, options: Repai
   return await planRepair(coordinator, run, options);
 }
 
+async function isRejectedByKey({ saver, workflowKeys }: CoordinatorCore, run: RunRecord): Promise<boolean> {
+  if (!rejectsBusyKey(run, workflowKeys)) return false;
+  const others = (await listKeyRuns(saver, keyPlaceOf(run)!.line)).filter(({ spec }) => spec.runId !== run.spec.runId);
+  return others.some((other) => !isEnding(other.state.status) || isHaltedRun(other));
+}
+
 /** Returns the confirmation token. It stays valid across pauses, but not after a retry. */
 function confirmationOf(
   run: RunRecord,
-  { action, afterCleanup = false, siblings }: RepairOptions,
+  { action, afterCleanup = false, siblings, repeatUnknown }: RepairOptions,
   count?: number,
 ): string {
-  return hashJson([...endingOf(run, count), action, afterCleanup, siblings ?? ""], 16);
-}
-
-function skip(reason: string, message: string): RepairPreview {
-  return { skipped: { reason, message }, effects: [], discardsWork: false, confirm: "" };
+  return hashJson([...endingOf(run, count), action, afterCleanup, siblings ?? "", ...(repeatUnknown ? [true] : [])], 16);
 }

@@ -1,6 +1,6 @@
 import type { Ports } from "../../../ports.ts";
 import { reopenedState, withVersion, wokenState } from "../../../run/lifecycle/pause-transitions.ts";
-import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
+import type { Reopening, RunRecord, RunSpec } from "../../../run/run-record.ts";
 import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { keyBypassError } from "../../../run/workflow-key.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -26,6 +26,7 @@ export interface ReopenOptions {
   readonly version?: string | undefined;
   /** The key of a message that has been sent, and says how to continue. */
   readonly messageKey?: string | undefined;
+  readonly repair?: Reopening["repair"] | undefined;
   /** Replaces the run's spec. The run must then have been read with its input. */
   readonly spec?: RunSpec | undefined;
   /** The URL that the message sets, if any. */
@@ -42,13 +43,13 @@ export interface ReopenOptions {
 export async function reopenRun(
   host: ReopeningHost,
   run: RunRecord,
-  { coordinator, version, messageKey, spec, webhook, mayQueue }: ReopenOptions,
+  { coordinator, version, messageKey, repair, spec, webhook, mayQueue }: ReopenOptions,
 ): Promise<RunRecord | undefined> {
   const { saver, ports } = host;
   checkMayReopen(host, run);
   await renewEndReports(host, run, webhook);
   const atMs = ports.clock.wallMs();
-  const from = { ...withVersion(run, reopenedState(run, atMs, messageKey), version), revision: run.state.revision };
+  const from = { ...withVersion(run, reopenedState(run, atMs, messageKey, repair), version), revision: run.state.revision };
   const reopened = mayQueue
     ? await wakeRun(saver, run, { coordinator, atMs, from, spec })
     : await saver.waits.replaceRun(run, { state: wokenState(from, coordinator, atMs), spec, active: true });

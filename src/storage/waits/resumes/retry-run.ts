@@ -14,7 +14,7 @@ import { type ReopeningHost, type ReopenOptions, reopenRun } from "./reopen-run.
 /** What a retry applies instead of just continuing, such as the calls to discard. Only simultaneous equal retries share an `id`. */
 export type RetryInstruction = Pick<StoredResume, "id" | "kind" | "input" | "fromCheckpointId">;
 
-export interface RetryPlan {
+export interface RetryPlan extends Pick<ReopenOptions, "repair"> {
   /** Whether the run continues at the thread's current checkpoint. Otherwise it applies its input again. */
   readonly continuesHead: boolean;
   readonly instruction?: RetryInstruction | undefined;
@@ -70,9 +70,9 @@ export async function retryRun(
   options: Pick<ReopenOptions, "coordinator" | "version" | "spec">,
   plan?: RetryPlan,
 ): Promise<RunRecord | undefined> {
-  const { continuesHead, instruction } = plan ?? (await planPlainRetry(host.saver, run));
+  const { continuesHead, instruction, repair } = plan ?? (await planPlainRetry(host.saver, run));
   const messageKey = instruction && (await sendInstruction(host, run, instruction));
-  return await reopenRun(host, run, { ...options, messageKey, mayQueue: !continuesHead });
+  return await reopenRun(host, run, { ...options, messageKey, repair, mayQueue: !continuesHead });
 }
 
 /** Whether the run's latest retry had the instruction with this ID. */

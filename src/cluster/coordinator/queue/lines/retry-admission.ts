@@ -1,0 +1,68 @@
+/** Returns a retried run to its key's line. */
+
+import { AgentmaticError } from "../../../../errors.ts";
+import { deriveRunId } from "../../../../run/derive-run-id.ts";
+import { isJustWoken } from "../../../../run/lifecycle/pause-transitions.ts";
+import { keyPlaceOf } from "../../../../run/run-places.ts";
+import type { RunRecord } from "../../../../run/run-record.ts";
+import { putIfAbsent } from "../../../../run/store/document-scans-and-updates.ts";
+import { isInLine } from "../../../../run/store/in-line.ts";
+import { isKeyThread, type WorkflowKey } from "../../../../run/workflow-key.ts";
+import { encodeEntry, entryOf, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
+import type { Lines } from "./lines.ts";
+
+/** Whether the run was submitted with `whenBusy: "reject"`. The places of release 0.8 do not say so, and the workflow decides. */
+export function rejectsBusyKey(run: RunRecord, keys: ReadonlyMap<string, WorkflowKey | undefined>): boolean {
+  const place = keyPlaceOf(run);
+  return place !== undefined && (place.rejects ?? keys.get(run.spec.graph.name)?.whenBusy === "reject");
+}
+
+export function retryOfBusyKeyError({ spec }: RunRecord): AgentmaticError {
+  const text = `Cannot retry the run: the key of workflow "${spec.graph.name}" has an unfinished run, and whenBusy is "reject". Wait for that run or cancel it.`;
+  return new AgentmaticError("ThreadBusy", text);
+}
+
+/**
+ * Keeps the run's key free while `reopen` executes. The reservation has an ID of its own, because any process would take the key from
+ * a run that is still failed. After a crash, it lapses like that of a submission.
+ *
+ * @throws `ThreadBusy` if the key has another unfinished run.
+ */
+export async function withReservedKey<T>(lines: Lines, run: RunRecord, reopen: () => Promise<T>): Promise<T> {
+  const { open, ports } = lines;
+  const place = keyPlaceOf(run)!;
+  const arrival = entryOf({ ...run.spec, runId: deriveRunId(run.spec.runId, "~retry") }, place);
+  try {
+    await open.enter(place.line, arrival);
+    const reservedUntilMs = ports.clock.wallMs() + reminderDelayMs;
+    const { holders } = await open.advance(place.line, { arrival, reservedUntilMs, suspects: "all" });
+    if (!holders.has(arrival.id) && !holders.has(run.spec.runId)) throw retryOfBusyKeyError(run);
+    return await reopen();
+  } finally {
+    const releasing = open.advance(place.line, { released: arrival.id });
+    const isReleased = (await releasing.catch(() => undefined)) !== undefined;
+    open.leave(place.line, arrival, !isReleased);
+  }
+}
+
+/**
+ * Stores the entry of a run that has just been reopened. The run passes the gate later, and maybe in another process, so without its
+ * entry, the run that is retried next could take the key first.
+ */
+export async function enterKeyLine({ saver, open }: Lines, run: RunRecord): Promise<void> {
+  const { spec, state } = run;
+  const place = keyPlaceOf(run);
+  // The runs that release 0.7 left on a key's thread are ordered by that thread.
+  if (!place || !isJustWoken(state) || isInLine(state) || isKeyThread(spec.threadId)) return;
+  const entry = entryOf(spec, place, state);
+  let isUnfinished = true;
+  try {
+    await open.enter(place.line, entry);
+    await putIfAbsent(saver, encodeEntry(entry));
+    // This deletes the entry if the run has got the key meanwhile.
+    await open.advance(place.line, { looksAtEntries: true });
+    isUnfinished = false;
+  } finally {
+    open.leave(place.line, entry, isUnfinished);
+  }
+}
