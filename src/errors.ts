@@ -105,6 +105,11 @@ export function isErrorCode(value: unknown): value is ErrorCode {
   return typeof value === "string" && Object.hasOwn(codes, value);
 }
 
+/** The longest message of an `AgentmaticError`. */
+export const maxErrorChars = 16_000;
+/** A field's name may be a caller's own text, such as an unknown option. */
+const maxFieldChars = 500;
+
 export interface ErrorOptions {
   /** The original error. It stays in this process unless graph code threw it: see {@link ErrorCause}. */
   cause?: unknown;
@@ -133,11 +138,13 @@ export class AgentmaticError extends Error {
   readonly details: Readonly<Record<string, string | number | boolean>>;
 
   constructor(code: ErrorCode, message: string, options: ErrorOptions = {}) {
-    super(message, options.cause === undefined ? undefined : { cause: options.cause });
+    // A message may quote a request or a service's response, and is stored and sent to clients.
+    const text = typeof message === "string" ? shortenText(message, maxErrorChars) : message;
+    super(text, options.cause === undefined ? undefined : { cause: options.cause });
     this.name = "AgentmaticError";
     this.code = code;
     this.retryAfterMs = options.retryAfterMs;
-    this.details = options.details ?? {};
+    this.details = shortenDetails(options.details ?? {});
   }
 
   /** True if the same call may succeed later without changes. */
@@ -202,7 +209,8 @@ export function fromErrorValue(value: ErrorValue): AgentmaticError {
 }
 
 /** Creates an `InvalidArgument` error with the message "field: problem". A constant `reason` tells failures apart. */
-export function invalid(field: string, problem: string, reason?: string): AgentmaticError {
+export function invalid(name: string, problem: string, reason?: string): AgentmaticError {
+  const field = shortenText(name, maxFieldChars);
   return new AgentmaticError("InvalidArgument", `${field}: ${problem}`, {
     details: reason ? { field, reason } : { field },
   });
@@ -231,6 +239,19 @@ export function checkNames(
       : `is not one of the supported options: ${Object.keys(names).join(", ")}`;
     throw invalid(`${prefix}${name}`, hint);
   }
+}
+
+/** Cuts a text that is longer than `maxChars`, and ends it with an ellipsis. */
+export function shortenText(text: string, maxChars: number): string {
+  return text.length > maxChars ? `${text.slice(0, maxChars - 1).toWellFormed()}…` : text;
+}
+
+function shortenDetails(details: AgentmaticError["details"]): AgentmaticError["details"] {
+  const isLong = (value: unknown): value is string => typeof value === "string" && value.length > maxErrorChars;
+  if (!Object.values(details).some(isLong)) return details;
+  return Object.fromEntries(
+    Object.entries(details).map(([name, value]) => [name, isLong(value) ? shortenText(value, maxFieldChars) : value]),
+  );
 }
 
 function isErrorLike(value: unknown): value is Error & { code?: unknown } {

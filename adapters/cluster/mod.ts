@@ -8,7 +8,12 @@ export type { Discovery } from "../../src/cluster/placement/worker-discovery-int
 export type { ChildrenPage, ChildView, ListChildrenRequest } from "../../src/run/api/child-runs-api.ts";
 export { dataApiOf } from "../../src/run/api/data-api-of.ts";
 export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.ts";
-export type { ConfirmedRepairOptions, RepairOptions, RepairPreview, RepairResult } from "../../src/run/api/repair-api.ts";
+export type {
+  ConfirmedRepairOptions,
+  RepairOptions,
+  RepairPreview,
+  RepairResult,
+} from "../../src/run/api/repair-api.ts";
 export type {
   PlannedRepair,
   RepairOutcome,

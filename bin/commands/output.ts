@@ -29,7 +29,7 @@ export function outputFor(command: Command): Output {
 /** Formats a table, padding every column except the last. */
 export function formatTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const all = [head, ...rows].map((row) => row.map(escapeLine));
-  const widths = head.map((_, column) => Math.max(...all.map((row) => (row[column] ?? "").length)));
+  const widths = head.map((_, column) => all.reduce((width, row) => Math.max(width, row[column]?.length ?? 0), 0));
   return all
     .map((row) =>
       row
@@ -38,6 +38,11 @@ export function formatTable(head: readonly string[], rows: readonly (readonly st
         .trimEnd(),
     )
     .join("\n");
+}
+
+/** Joins lines that may contain a user's text, which then cannot pass for a line of its own. Absent lines are left out. */
+export function joinLines(lines: readonly (string | false | undefined)[]): string {
+  return lines.flatMap((line) => (line ? escapeLine(line) : [])).join("\n");
 }
 
 /** Formats an age such as `3 s`, `5 min`, `2 h` or `4 d`. */

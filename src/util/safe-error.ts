@@ -3,7 +3,7 @@
  * the application's own code gets all fields: replays, parents, cleanup handlers, `onRunEnd`, and the caller of `invoke` or `result`.
  */
 
-import type { ErrorCause, ErrorValue } from "../errors.ts";
+import { type ErrorCause, type ErrorValue, maxErrorChars, shortenText } from "../errors.ts";
 import { removeLikelyKeys } from "./client-keys.ts";
 import { removeQuotedValues } from "./remove-quoted-values.ts";
 
@@ -22,16 +22,17 @@ interface RunErrors {
   readonly rejection?: ErrorValue | undefined;
 }
 
-/** Returns the message of `thrown` for readers, logs and spans: without quoted values, and without keys. */
+/** Returns the message of `thrown` for readers, logs and spans: without quoted values, without keys, and shortened. */
 export function toSafeMessage(message: string, thrown: unknown): string {
-  return removeLikelyKeys(removeQuotedValues(message), thrown);
+  // The rest of the limit is left for the locations and the advice that the engine adds.
+  return shortenText(removeLikelyKeys(removeQuotedValues(message), thrown), maxErrorChars / 2);
 }
 
 /** Keeps only the fields that any reader of the run may see. The messages are filtered again, because release 0.8 stored them whole. */
 export function toSafeError({ code, message, details, cause }: ErrorValue, withStacks = true): ErrorValue {
   return {
     code,
-    message: removeQuotedValues(message),
+    message: shortenText(removeQuotedValues(message), maxErrorChars),
     ...(details && { details }),
     ...(cause && { cause: toSafeCause(cause, withStacks) }),
   };

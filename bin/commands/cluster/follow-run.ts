@@ -6,7 +6,7 @@ import type { Command } from "commander";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { JoinFrame, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { isEnding, type RunStatus } from "../../../src/run/run-record.ts";
-import type { Output } from "../output.ts";
+import { joinLines, type Output } from "../output.ts";
 import { formatFrame, formatQuestions } from "./format-run.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { storeFlagOf } from "./store-connection.ts";
@@ -55,7 +55,7 @@ async function pollStore(client: RunsApi, output: Output, runId: string): Promis
     const { status, waiting } = await client.get(runId);
     if (isEnding(status) || waiting?.reason === "answer" || waiting?.reason === "deadline") break;
     const text = waiting ? `${status}: ${waiting.message}` : status;
-    if (text !== shown) output.note(text);
+    if (text !== shown) output.note(joinLines([text]));
     shown = text;
   }
   printFrame(output, { type: "end", ...(await client.wait(runId)) });

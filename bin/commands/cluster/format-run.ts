@@ -3,10 +3,10 @@
 import { describeUnhandledSignals } from "../../../src/run/api/describe-unhandled-signals.ts";
 import { isQueueTransfer, labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
-import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
+import { flattenCauses, stackFrames } from "../../../src/run/errors/serialize-error-cause.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
 import { type AttemptRecord, type RunAnswer, terminalStatuses } from "../../../src/run/run-record.ts";
-import { formatAge, previewJson, quoteArgument } from "../output.ts";
+import { formatAge, joinLines, previewJson, quoteArgument } from "../output.ts";
 
 const maxQuestionChars = 2_000;
 const maxOutputChars = 2_000;
@@ -41,7 +41,7 @@ export function formatPresent(
     run.unhandledSignals && describeUnhandledSignals(run.unhandledSignals),
     output !== null && `output  ${previewJson(output, maxOutputChars)}`,
   ];
-  return lines.filter(Boolean).join("\n");
+  return joinLines(lines);
 }
 
 export function formatRun(run: RunView): string {
@@ -64,7 +64,7 @@ export function formatRun(run: RunView): string {
   ];
   const present = rows.filter((row): row is [string, string] => row[1] !== undefined && row[1] !== "");
   const width = Math.max(...present.map(([name]) => name.length));
-  return present.map(([name, value]) => `${name.padEnd(width)}  ${value}`).join("\n");
+  return joinLines(present.map(([name, value]) => `${name.padEnd(width)}  ${value}`));
 }
 
 export function formatHandoff({ worker, reason, atMs, nextVersion }: AttemptRecord): string {
@@ -95,7 +95,7 @@ export function formatFrame(frame: JoinFrame, { isTerminal }: { readonly isTermi
   const source = frame.ns === "" ? frame.node : `${frame.ns} ${frame.node}`;
   return frame.kind === "retract"
     ? `(attempt ${frame.attempt} was lost)`
-    : `${source || frame.kind}  ${previewJson(frame.data)}`;
+    : joinLines([`${source || frame.kind}  ${previewJson(frame.data)}`]);
 }
 
 /** Formats a result without the state, and with room for a tool's arguments. Undefined unless the run asks something. */
@@ -113,16 +113,11 @@ function formatResult({ run, output, interrupts }: RunResult, maxInterruptChars?
     ({ id, value }) => `${isWait(value) ? "waits" : "asks"} ${id}: ${previewJson(value, maxInterruptChars)}`,
   );
   const answer = interrupts.some(({ value }) => !isWait(value))
-    ? [`answer with: agentmatic runs resume ${run.threadId} '<json>'`]
+    ? [`answer with: agentmatic runs resume ${quoteArgument(run.threadId)} '<json>'`]
     : [];
   const error = run.error ? [`${run.error.code}: ${run.error.message}`, ...formatCauses(run)] : [];
-  return [
-    run.status,
-    ...error,
-    ...interruptLines,
-    ...answer,
-    ...(output === null ? [] : [JSON.stringify(output, null, 2)]),
-  ].join("\n");
+  const outputLines = output === null ? [] : JSON.stringify(output, null, 2).split("\n");
+  return joinLines([run.status, ...error, ...interruptLines, ...answer, ...outputLines]);
 }
 
 function formatAnswer({ subject, user, caller, atMs }: RunAnswer): string {
@@ -131,5 +126,9 @@ function formatAnswer({ subject, user, caller, atMs }: RunAnswer): string {
 }
 
 function formatCauses({ error }: RunView): string[] {
-  return flattenCauses(error?.cause).map(({ name, message, stack }) => `Caused by ${stack ?? `${name}: ${message}`}`);
+  return flattenCauses(error?.cause).flatMap((cause) => {
+    // The stack starts with the error's class, which may differ from its name.
+    const [, name = cause.name] = /^([\w$]+): /.exec(cause.stack ?? "") ?? [];
+    return [`Caused by ${name}: ${cause.message}`, ...stackFrames(cause).map((frame) => `    at ${frame}`)];
+  });
 }

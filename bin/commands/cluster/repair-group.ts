@@ -1,8 +1,8 @@
 /** Previews, confirms and applies the repair of several runs, for `runs retry`, `runs restart` and `runs cancel`. */
 
 import process from "node:process";
-import { AgentmaticError, type ErrorValue } from "../../../src/errors.ts";
 import { escapeLine } from "../../../adapters/host/logging/escape-controls.ts";
+import { AgentmaticError, type ErrorValue } from "../../../src/errors.ts";
 import type { PlannedRepair, RepairOutcome, RepairPlan } from "../../../src/run/api/repair-planner.ts";
 import { applyRepairs, previewRepairs, type RepairRequest } from "../../../src/run/api/repair-runs.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
@@ -43,7 +43,8 @@ export async function repairGroup(
   let plan = await previewRepairs(runs, request, progress);
   if (leavesParentsFailed(plan) && !request.parents && !flags.yes && !flags.dryRun) {
     const question = "Some of these runs are children of failed runs. Retry those parents, which continues them?";
-    if (await askToConfirm(output, question)) plan = await previewRepairs(runs, { ...request, parents: true }, progress);
+    if (await askToConfirm(output, question))
+      plan = await previewRepairs(runs, { ...request, parents: true }, progress);
   }
   await confirmAndApply(runs, output, plan, flags);
 }

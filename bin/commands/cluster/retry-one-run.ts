@@ -5,7 +5,7 @@ import { describeRetryPreview } from "../../../src/run/api/describe-retry-previe
 import type { RetryFrom, RetryOptions, RetryPreview } from "../../../src/run/api/retry-api.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { refuseRetry } from "../../../src/run/errors/retry-refusals.ts";
-import { type Output, quoteArgument } from "../output.ts";
+import { joinLines, type Output, quoteArgument } from "../output.ts";
 import { ask, askToConfirm, canAsk } from "./ask.ts";
 import { parseJson } from "./json-arguments.ts";
 
@@ -32,7 +32,7 @@ export async function retryOneRun(
   const describe = (preview: RetryPreview) => {
     const start = preview.finalFailure?.from;
     const advice = start ? [`agentmatic runs retry ${quoteArgument(runId)} ${formatFrom(start)}${storeFlag}`] : [];
-    return [...describeRetryPreview(preview), ...advice].join("\n");
+    return joinLines([...describeRetryPreview(preview), ...advice]);
   };
   if (dryRun) {
     const preview = await runs.previewRetry(runId, { from, siblings });
@@ -52,7 +52,9 @@ export async function retryOneRun(
   // The retry has been stored, so a parent that cannot be read is no reason to fail.
   const parent = run.parentRunId === undefined ? undefined : await runs.get(run.parentRunId).catch(() => undefined);
   if (parent?.status === "failed" || parent?.status === "dead")
-    output.note(`Its parent stays failed. Retry it with: agentmatic runs retry ${quoteArgument(parent.runId)}${storeFlag}`);
+    output.note(
+      `Its parent stays failed. Retry it with: agentmatic runs retry ${quoteArgument(parent.runId)}${storeFlag}`,
+    );
 }
 
 /** Returns undefined if the server is too old, if the caller may not see the run's content, or if the retry will be refused anyway. */
@@ -95,7 +97,7 @@ async function decide(
   isConfirmed: boolean,
 ): Promise<RetryOptions> {
   const preview = await runs.previewRetry(runId, options);
-  output.note(describeRetryPreview(preview).join("\n"));
+  output.note(joinLines(describeRetryPreview(preview)));
   if (preview.siblingCount > 0 && !options.siblings) {
     const siblings = await ask(output, "Keep the results of those calls, or rerun them? [keep/rerun]");
     if (siblings !== "keep" && siblings !== "rerun")
@@ -105,7 +107,8 @@ async function decide(
       );
     return await decide(runs, output, runId, { ...options, siblings }, isConfirmed);
   }
-  const isRisky = preview.unknownOutcomes !== undefined || preview.discarded.some(({ status }) => status === "finished");
+  const isRisky =
+    preview.unknownOutcomes !== undefined || preview.discarded.some(({ status }) => status === "finished");
   if (!isConfirmed && (preview.needsConfirm || (canAsk(output) && isRisky))) {
     if (!(await askToConfirm(output, "Discard this and retry?")))
       throw refuseRetry("needs-confirm", `it was not confirmed. Add --yes, or --confirm ${preview.confirm}`);

@@ -54,7 +54,12 @@ export function addRetry(runs: Command): void {
         const statuses = flags.error === undefined && { statuses: ["failed" as const] };
         const filters = parseRepairFilters({ ...flags, children: flags.children || parents === true });
         const where = { ...statuses, ...filters, ...(errorCodes && { errorCodes }) };
-        return repairGroup(client, output, { action: "retry", afterCleanup, siblings, repeatUnknown, parents, where }, flags);
+        return repairGroup(
+          client,
+          output,
+          { action: "retry", afterCleanup, siblings, repeatUnknown, parents, where },
+          flags,
+        );
       });
     });
 }

@@ -1,13 +1,19 @@
 /** The dialog that retries, restarts or cancels one run or many, after a preview. */
+
+import { Code, ConnectError } from "@connectrpc/connect";
 import { useQuery } from "@tanstack/react-query";
 import { type ReactNode, useId, useState } from "react";
-import { Code, ConnectError } from "@connectrpc/connect";
 import type { RepairOutcome, RepairPlanOptions } from "../../../src/run/api/repair-planner.ts";
-import { type CountedText, countOutcomes, type RepairSummary, summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
+import {
+  type CountedText,
+  countOutcomes,
+  type RepairSummary,
+  summarizeRepairs,
+} from "../../../src/run/api/summarize-repairs.ts";
 import { findAllRuns, maxSelectedRuns, type Progress, type RunSearch } from "../api/bulk-actions.ts";
 import type { Run } from "../api/messages.ts";
 import { postOutcome } from "../api/outcomes.ts";
-import { applyRepair, planRepair, type RepairAction, type ConsolePlan } from "../api/repair-plan.ts";
+import { applyRepair, type ConsolePlan, planRepair, type RepairAction } from "../api/repair-plan.ts";
 import { formatCount, sumOf, withLocalTimes } from "../format.ts";
 import { Dialog } from "./action-dialog.tsx";
 import { IdLink } from "./labels.tsx";
@@ -83,7 +89,11 @@ export function RepairDialog({ action, subject, onDone }: Props): ReactNode {
     <Dialog
       title={`${label}?`}
       confirm={label}
-      tone={action === "cancel" || plan?.runs.some(({ discardsWork }) => discardsWork) || choices.repeatUnknown ? "danger" : "primary"}
+      tone={
+        action === "cancel" || plan?.runs.some(({ discardsWork }) => discardsWork) || choices.repeatUnknown
+          ? "danger"
+          : "primary"
+      }
       disabled={!summary?.count}
       action={apply}
     >
@@ -130,7 +140,8 @@ function reportOutcomes(id: string, { options, runs }: ConsolePlan, outcomes: re
     [refused, "could not be repaired"],
   ] as const;
   const notes = others.flatMap(([count, text]) => (count > 0 ? [`${formatCount(count, "run")} ${text}.`] : []));
-  const leftOut = runs.length > outcomes.length ? [`Left out ${formatCount(runs.length - outcomes.length, "run")}.`] : [];
+  const leftOut =
+    runs.length > outcomes.length ? [`Left out ${formatCount(runs.length - outcomes.length, "run")}.`] : [];
   if (runs.length > 1 || notes.length > 0)
     postOutcome({ id, tone: notes.length > 0 ? "warn" : "info", title, text: [...notes, ...leftOut].join(" ") });
   if (refused === 0) return;

@@ -1,16 +1,17 @@
 /** Repairs all runs that match a search. Each run is a separate API call, so permissions, tenants and residency apply as usual. */
-import {
-  AgentmaticError,
-  checkNames,
-  type ErrorCode,
-  errorValue,
-  invalid,
-  type OptionNames,
-} from "../../errors.ts";
+import { AgentmaticError, checkNames, type ErrorCode, errorValue, invalid, type OptionNames } from "../../errors.ts";
 import { checkBoolean, checkObject, isObject } from "../request/field-validators.ts";
 import { withMiddleware } from "./middleware.ts";
 import { checkRepairOptions } from "./repair-api.ts";
-import { applyRepairPlan, planRepairs, type RepairClient, type RepairOutcome, type RepairPlan, type RepairPlanOptions, type RepairProgress } from "./repair-planner.ts";
+import {
+  applyRepairPlan,
+  planRepairs,
+  type RepairClient,
+  type RepairOutcome,
+  type RepairPlan,
+  type RepairPlanOptions,
+  type RepairProgress,
+} from "./repair-planner.ts";
 import type { RunsApi, RunView } from "./runs-api.ts";
 import type { SearchRunsRequest } from "./thread-search-and-store-api.ts";
 
@@ -27,7 +28,13 @@ export interface RepairRequest extends RepairPlanOptions {
 }
 
 const pageSize = 200;
-const fatalCodes: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded", "Unauthenticated", "PermissionDenied", "Unsupported"];
+const fatalCodes: readonly ErrorCode[] = [
+  "Unavailable",
+  "DeadlineExceeded",
+  "Unauthenticated",
+  "PermissionDenied",
+  "Unsupported",
+];
 
 /** Filter names are validated here too, because a custom API may ignore an unknown filter, which would select every run. */
 const filterNames: OptionNames<RepairRequest["where"]> = {

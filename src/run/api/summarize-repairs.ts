@@ -1,4 +1,5 @@
 /** Condenses the previews and the outcomes of many repairs, for the command line and the console. */
+import { shortenText } from "../../errors.ts";
 import type { PlannedRepair, RepairOutcome, RepairSubject } from "./repair-planner.ts";
 
 export interface CountedText {
@@ -53,7 +54,7 @@ function listMessages(runs: readonly RepairSubject[]): CountedText[] {
   if (messages.length < 2) return [];
   const others = messages.sort((a, b) => b.count - a.count).splice(maxListedMessages);
   const listed = messages.map(({ text, count }) => ({
-    text: text.length > maxMessageChars ? `${text.slice(0, maxMessageChars)}…` : text,
+    text: shortenText(text, maxMessageChars),
     count,
   }));
   if (others.length === 0) return listed;

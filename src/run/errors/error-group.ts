@@ -1,6 +1,6 @@
 /** Decides which failures count as the same. A group is computed from the decrypted error and never stored, so erasure needs no step for it. */
 
-import type { ErrorValue } from "../../errors.ts";
+import { type ErrorValue, shortenText } from "../../errors.ts";
 import { removeQuotedValues } from "../../util/remove-quoted-values.ts";
 import { hashJson } from "../request/metadata.ts";
 import { normalizeLocations } from "./error-location.ts";
@@ -17,7 +17,7 @@ const statusInText =
 /** Errors of one node and task share a group if their messages differ only in words with a digit or an `@`. */
 export function errorGroupOf(error: ErrorValue): string {
   const { code, details, cause } = error;
-  const message = normalizeLocations(failureMessageOf(error)).slice(0, maxComparedChars);
+  const message = normalizeLocations(failureMessageOf(error));
   const pattern = message.replace(word, (text) => (/[\d@]/.test(text) ? "#" : text));
   const status = cause?.status ?? statusInText.exec(message)?.[1];
   const origin = [code, details?.node, details?.task, cause?.name, cause?.code, status];
@@ -25,5 +25,5 @@ export function errorGroupOf(error: ErrorValue): string {
 }
 
 export function failureMessageOf({ cause, message }: ErrorValue): string {
-  return removeQuotedValues(cause?.message || message);
+  return shortenText(removeQuotedValues(cause?.message || message), maxComparedChars);
 }

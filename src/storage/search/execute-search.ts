@@ -1,6 +1,7 @@
 /** Runs a search request against a saver: validates it, queries each zone, and loads one page of results. */
 
 import { invalid } from "../../errors.ts";
+import { createPageBudget } from "../../run/api/page-budget.ts";
 import type { SearchRequest } from "../../run/api/thread-search-and-store-api.ts";
 import { checkId, zoneOf } from "../../run/ids.ts";
 import { checkTenant } from "../../run/owner.ts";
@@ -56,6 +57,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   // One extra hit shows whether another page follows.
   let limit = query.limit + 1;
   const views: View[] = [];
+  const fillsPage = createPageBudget();
   for (let after = bounds.sort(newestFirst).at(-1); ; ) {
     const pages = zones.flatMap(([, store], index) =>
       scopes[index]!.flatMap((scope) =>
@@ -64,7 +66,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
     );
     const hits = await mergeHits(pages, limit);
     for await (const [hit, view] of loadHits(hits, query.limit, (found) => subject.load(found, search))) {
-      if (views.push(view) < query.limit) continue;
+      if (views.push(view) < query.limit && !fillsPage(view)) continue;
       return hit === hits.at(-1) && hits.length < limit ? { views } : { views, next: formatCursor(hit) };
     }
     if (hits.length < limit) return { views };

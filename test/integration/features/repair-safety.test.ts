@@ -226,7 +226,9 @@ it("a preview shows how the messages of one failure group differ", async () => {
   await using app = await start({ pay: workflow("pay", createService().write) });
   await execute(app.runs, "pay", "1", "2", "3", "4", "5", "6", "7");
   const { errorGroup } = (await app.runs.getStats({ graph: "pay" })).failures[0]!;
-  const { messages } = summarizeRepairs((await previewRepairs(app.runs, { action: "retry", where: { errorGroup } })).runs);
+  const { messages } = summarizeRepairs(
+    (await previewRepairs(app.runs, { action: "retry", where: { errorGroup } })).runs,
+  );
   expect([messages[0], messages[5]]).toEqual([
     { text: "Cannot write 1", count: 1 },
     { text: "(2 other messages)", count: 2 },

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { connectRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type Listener, listen } from "../../../adapters/host/server/rpc-server.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
+import { AgentmaticError, maxErrorChars, shortenText } from "../../../src/errors.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
@@ -47,9 +47,10 @@ describe.each(Object.entries(messages))("a refusal with %s", (_name, text) => {
   test.each(["grpc", "grpc-web", "connect"] as const)("keeps its code and details over %s", async (transport) => {
     message = text;
     await using runs = connectRuns(address, { transport });
+    const sent = shortenText(text, maxErrorChars).toWellFormed();
     const expected = {
       code: "InvalidArgument",
-      message: transport === "grpc" ? expect.stringContaining(text.toWellFormed().slice(0, 101)) : text.toWellFormed(),
+      message: transport === "grpc" ? expect.stringContaining(sent.slice(0, 101)) : sent,
       details: { fits: details.fits, field: "input" },
     };
     await expect(runs.submit({ graph: "g" })).rejects.toMatchObject(expected);

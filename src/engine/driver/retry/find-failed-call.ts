@@ -9,6 +9,9 @@ import { listMatchingCalls, pathOfCall } from "./find-retry-start.ts";
 import type { StepCall } from "./list-step-calls.ts";
 import { overlaps } from "./plan-retry.ts";
 
+/** The run's error has only the start of a long message. */
+const maxComparedChars = 2_000;
+
 /** Only the engine knows whether the function threw a call's own error. It says so in the run's error. */
 export function hasFinalFailure({ state }: RunRecord): boolean {
   return state.status === "failed" && state.outcome?.error?.message.includes(finalFailureHint) === true;
@@ -24,7 +27,7 @@ export function findFailedCall(run: RunRecord, calls: ReadonlyMap<string, StepCa
   const final = failed.filter(({ finalFailure }) => finalFailure).sort((a, b) => b.seq! - a.seq!);
   const isQuoted = ({ finalFailure }: StepCall) => {
     const own = readProperty(finalFailure!.thrown, "message");
-    return typeof own === "string" && own !== "" && message.includes(own);
+    return typeof own === "string" && own !== "" && message.includes(own.slice(0, maxComparedChars));
   };
   if (!hasFinalFailure(run)) return final.length === failed.length ? final.find(isQuoted) : undefined;
   const named = final.filter(({ name }) =>

@@ -84,7 +84,9 @@ function listStartedTasks({ writes }: StoredCheckpoint): { taskId: string; isCut
 
 function createDiscardTest(discards: Discards): (taskId: string) => boolean {
   if (typeof discards === "string") return () => discards === "all";
-  const [moved, cleared] = [discards.moved, discards.cleared].map((calls) => new Set(calls.map(({ taskId }) => taskId)));
+  const [moved, cleared] = [discards.moved, discards.cleared].map(
+    (calls) => new Set(calls.map(({ taskId }) => taskId)),
+  );
   return (taskId) => cleared!.has(taskId) || isWithinCalls(moved!, taskId);
 }
 

@@ -1,22 +1,22 @@
 /** Decides how a failed run is retried or restarted without an operator's choice of a task. The caller must have checked residency. */
 
+import { describeUnknownOutcomes } from "../../../run/api/describe-retry-preview.ts";
 import type { RepairOptions, RepairPreview } from "../../../run/api/repair-api.ts";
 import type { DiscardedCall } from "../../../run/api/retry-api.ts";
 import { refuseAfterCleanup, refuseRetry } from "../../../run/errors/retry-refusals.ts";
+import { keyPlaceOf } from "../../../run/run-places.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
+import { readLaterRuns } from "../../../storage/waits/lines/read-later-runs.ts";
 import type { RetryPlan } from "../../../storage/waits/resumes/retry-run.ts";
 import { isFailureReplaced } from "../../../storage/waits/thread-runs/is-failure-replaced.ts";
-import { describeUnknownOutcomes } from "../../../run/api/describe-retry-preview.ts";
-import { keyPlaceOf } from "../../../run/run-places.ts";
-import { readLaterRuns } from "../../../storage/waits/lines/read-later-runs.ts";
-import { type Discards, listUnknownOutcomes } from "./list-unknown-outcomes.ts";
 import { START } from "../../graph/execution-plan.ts";
 import { findFailedCall, selectCall } from "./find-failed-call.ts";
 import { listStepCalls, type StepCall } from "./list-step-calls.ts";
+import { type Discards, listUnknownOutcomes } from "./list-unknown-outcomes.ts";
 import { planRetry } from "./plan-retry.ts";
 import {
   checkChildrenOfSubgraphs,

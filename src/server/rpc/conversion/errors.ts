@@ -4,7 +4,7 @@
  */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { AgentmaticError, type ErrorCode, errorCodes, isErrorCode } from "../../../errors.ts";
+import { AgentmaticError, type ErrorCode, errorCodes, invalid, isErrorCode } from "../../../errors.ts";
 import { type RunError, RunErrorSchema } from "../gen/agentmatic/v1/run_pb.ts";
 import type { CallError, CallErrorSchema } from "../gen/agentmatic/v1/service_pb.ts";
 
@@ -58,6 +58,8 @@ export function fromConnectError(thrown: unknown, signal?: AbortSignal): Agentma
   if (signal?.aborted) return abortError(signal.reason);
   if (AgentmaticError.is(thrown)) return AgentmaticError.from(thrown);
   if (!(thrown instanceof ConnectError)) return AgentmaticError.from(thrown);
+  const unsendable = explainUnsendableField(thrown);
+  if (unsendable) return unsendable;
   const [sent] = thrown.findDetails(RunErrorSchema);
   const code = sent && isErrorCode(sent.code) ? sent.code : fallbackCodes[thrown.code];
   const message = sent?.message ?? thrown.rawMessage;
@@ -68,6 +70,15 @@ export function fromConnectError(thrown: unknown, signal?: AbortSignal): Agentma
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
     ...(details ? { details } : {}),
   });
+}
+
+/** Connect reports a request that protobuf cannot encode as `Internal`, like a broken connection, which callers would retry. */
+function explainUnsendableField({ rawMessage, metadata }: ConnectError): AgentmaticError | undefined {
+  const [, name, problem] = /^serialize \w+: cannot encode field [\w.]+\.(\w+) to \w+: (.*)/s.exec(rawMessage) ?? [];
+  // An error of the server has the headers of its response.
+  if (name === undefined || !metadata.keys().next().done) return undefined;
+  const field = name.replace(/_(\w)/g, (_, letter: string) => letter.toUpperCase());
+  return invalid(field, `has the wrong type, or is out of range (${problem})`);
 }
 
 /** Encodes the error of a multiplexed call, which has no headers or trailers of its own. */

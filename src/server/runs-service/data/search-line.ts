@@ -1,6 +1,7 @@
 /** Lists the runs of a limit or key from the line's documents, so that a page never reads the rest of a backlog. */
 
 import { invalid } from "../../../errors.ts";
+import { createPageBudget } from "../../../run/api/page-budget.ts";
 import type { RunsPage, RunView } from "../../../run/api/run-response-types.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
@@ -33,12 +34,13 @@ export async function searchLine(
           .filter((id) => id > after)
           .map((id) => ({ id, key: id }));
   const runs: RunView[] = [];
-  let next = "";
+  const fillsPage = createPageBudget();
+  let [next, isFull] = ["", false];
   for await (const { id, key } of members) {
     const run = await load(id);
     if (!run) continue;
-    if (runs.length === limit) return { runs, next };
-    runs.push(run);
+    if (isFull) return { runs, next };
+    isFull = runs.push(run) === limit || fillsPage(run);
     next = key;
   }
   return { runs };

@@ -6,6 +6,7 @@ import {
   childOutcomes,
   type ListChildrenRequest,
 } from "../../../run/api/child-runs-api.ts";
+import { createPageBudget } from "../../../run/api/page-budget.ts";
 import type { TimelineAttempt } from "../../../run/api/timeline-and-graph-api.ts";
 import { checkBoolean, checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
@@ -38,7 +39,7 @@ export async function listChildViews(
   if (!Array.isArray(statuses)) throw invalid("statuses", "must be a list");
   for (const status of statuses) checkOneOf("statuses", status, childOutcomes);
   if (after && !/^\d+$/.test(after)) throw invalid("after", "must be the `next` cursor of an earlier page");
-  const { counts, children, next } = await listChildren(
+  const { counts, children, positions, hasMore } = await listChildren(
     saver,
     parent,
     { submitted, statuses, limit, after: after ? Number(after) : undefined },
@@ -53,7 +54,9 @@ export async function listChildViews(
     const worker = workers.get(view.run?.workerId);
     return worker ? { ...view, workerName: worker.workerName, region: worker.region } : view;
   });
-  return { counts, children: located, ...(next !== undefined && { next: String(next) }) };
+  const count = located.findIndex(createPageBudget()) + 1 || located.length;
+  const next = (hasMore || count < located.length) && { next: String(positions[count - 1]) };
+  return { counts, children: located.slice(0, count), ...next };
 }
 
 async function viewChild({ mayRead, reader }: Options, child: ListedChild): Promise<ChildView> {

@@ -1,10 +1,11 @@
 /** Previews and applies the repair of one run. See `RunsApi.repair`. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
-import { enterKeyLine, rejectsBusyKey, retryOfBusyKeyError } from "../../../cluster/coordinator/queue/lines/retry-admission.ts";
-import { skipRepair } from "../../../run/api/repair-planner.ts";
-import { keyPlaceOf } from "../../../run/run-places.ts";
-import { listKeyRuns } from "../../../storage/waits/lines/list-key-runs.ts";
+import {
+  enterKeyLine,
+  rejectsBusyKey,
+  retryOfBusyKeyError,
+} from "../../../cluster/coordinator/queue/lines/retry-admission.ts";
 import { planRepair } from "../../../engine/driver/retry/plan-repair.ts";
 import { endingOf } from "../../../engine/driver/retry/prepare-retry.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
@@ -15,10 +16,13 @@ import {
   type RepairPreview,
   type RepairResult,
 } from "../../../run/api/repair-api.ts";
+import { skipRepair } from "../../../run/api/repair-planner.ts";
 import { isHaltedRun } from "../../../run/errors/halting-refusals.ts";
 import { isRetryRefusal, refuseRetry } from "../../../run/errors/retry-refusals.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
+import { keyPlaceOf } from "../../../run/run-places.ts";
 import { isEnding, noteOf, type RunRecord } from "../../../run/run-record.ts";
+import { listKeyRuns } from "../../../storage/waits/lines/list-key-runs.ts";
 import type { RetryPlan } from "../../../storage/waits/resumes/retry-run.ts";
 
 /** A repeated request is recognized until the run has been retried this many times since. */
@@ -128,5 +132,8 @@ function confirmationOf(
   { action, afterCleanup = false, siblings, repeatUnknown }: RepairOptions,
   count?: number,
 ): string {
-  return hashJson([...endingOf(run, count), action, afterCleanup, siblings ?? "", ...(repeatUnknown ? [true] : [])], 16);
+  return hashJson(
+    [...endingOf(run, count), action, afterCleanup, siblings ?? "", ...(repeatUnknown ? [true] : [])],
+    16,
+  );
 }

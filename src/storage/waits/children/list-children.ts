@@ -10,7 +10,7 @@ import type { Child, ChildLogState } from "./child-log-state.ts";
 export type ChildProgress = keyof ChildLogState["counts"];
 
 export interface ChildrenQuery {
-  /** The `next` of the previous page. */
+  /** The last position of the previous page. */
   readonly after?: number | undefined;
   /** Lists the calls of `ctx.submit` in place of the children. */
   readonly submitted?: boolean | undefined;
@@ -38,8 +38,9 @@ export interface ListedChild {
 export interface ListedChildren {
   readonly counts: Readonly<Record<ChildProgress | "total", number>>;
   readonly children: readonly ListedChild[];
-  /** The position in the log of the page's last child, if more follow. */
-  readonly next?: number;
+  /** The position in the log of each of them. */
+  readonly positions: readonly number[];
+  readonly hasMore: boolean;
 }
 
 /** Lists the children of a run in the order of their start. The caller must check residency first. */
@@ -58,8 +59,9 @@ export async function listChildren(
     .filter(({ index }) => index > after)
     .filter(({ end }) => !statuses?.length || statuses.includes(end?.status ?? "unfinished"));
   const describe = submitted ? describeSubmission : describeChild;
-  const children = await Promise.all(matching.slice(0, limit).map((child) => describe(saver, log, child, ports)));
-  return { counts, children, ...(matching.length > limit && { next: matching[limit - 1]!.index }) };
+  const page = matching.slice(0, limit);
+  const children = await Promise.all(page.map((child) => describe(saver, log, child, ports)));
+  return { counts, children, positions: page.map(({ index }) => index), hasMore: matching.length > limit };
 }
 
 async function describeChild(saver: Saver, log: ChildLog, child: Child, ports: Ports): Promise<ListedChild> {

@@ -1,11 +1,11 @@
 /** Finds out what a key's runs have done since one of them failed. An ended run has left its line, so this is a search. */
 
 import type { Ports } from "../../../ports.ts";
+import { keyTerm } from "../../../run/request/metadata.ts";
 import { placesOf } from "../../../run/run-places.ts";
 import type { Place, RunRecord, RunStatus } from "../../../run/run-record.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { eachRun } from "../../../run/store/run-store-interface.ts";
-import { keyTerm } from "../../../run/request/metadata.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { listKeyRuns } from "./list-key-runs.ts";
 

@@ -49,7 +49,10 @@ export async function reopenRun(
   checkMayReopen(host, run);
   await renewEndReports(host, run, webhook);
   const atMs = ports.clock.wallMs();
-  const from = { ...withVersion(run, reopenedState(run, atMs, messageKey, repair), version), revision: run.state.revision };
+  const from = {
+    ...withVersion(run, reopenedState(run, atMs, messageKey, repair), version),
+    revision: run.state.revision,
+  };
   const reopened = mayQueue
     ? await wakeRun(saver, run, { coordinator, atMs, from, spec })
     : await saver.waits.replaceRun(run, { state: wokenState(from, coordinator, atMs), spec, active: true });

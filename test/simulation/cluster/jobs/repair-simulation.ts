@@ -66,7 +66,14 @@ export class RepairSimulation {
   async #play(): Promise<void> {
     const cluster = this.#cluster;
     cluster.startAll();
-    const lanes = [["ledger", "a", 5], ["ledger", "b", 3], ["index", "a", 2], ["index", "b", 2], ["transfer", "", 6], ["mailing", "", 3]] as const;
+    const lanes = [
+      ["ledger", "a", 5],
+      ["ledger", "b", 3],
+      ["index", "a", 2],
+      ["index", "b", 2],
+      ["transfer", "", 6],
+      ["mailing", "", 3],
+    ] as const;
     await Promise.all(
       lanes.map(async ([kind, key, count]) => {
         for (let n = 0; n < count; n++) await this.#submit(kind, key);
@@ -162,7 +169,11 @@ export class RepairSimulation {
     const changes = job.kind === "mailing" ? 1 : (noteOf(state).reopened?.count ?? 0);
     const applied = job.results.filter((result) => result === "applied").length;
     // A request without a response may have made a change that nobody was told of.
-    if (applied > changes || applied + job.openRequests < changes || (changes === 0 && job.results.includes("repeated")))
+    if (
+      applied > changes ||
+      applied + job.openRequests < changes ||
+      (changes === 0 && job.results.includes("repeated"))
+    )
       this.#report(job, `was changed ${changes} times, but the operators were told: ${job.results}`);
   }
 
