@@ -342,8 +342,8 @@ it("does not report the cancellation of a run that has ended meanwhile", async (
   await bob.press("Wake now");
   await bob.see("Succeeded", ".badge");
   await alice.press("Cancel 1 run");
-  await alice.see("it had already ended as succeeded", "dialog");
-  await alice.press("Back");
+  await alice.see("Cancelled 0 runs", ".outcomes:has-text('1 run had ended')");
+  await alice.press("Dismiss");
 });
 
 it("links to a limit's holder, filters runs by their waits, and keeps sleeping runs out of the Inbox", async () => {

@@ -203,7 +203,9 @@ it("restarts one group from the beginning, with one effect after a lost response
   await ui.press(`Restart ${billed.tax} runs`);
   await ui.see("Not confirmed", "dialog");
   await ui.press(`Restart ${billed.tax} runs`);
-  await ui.see(`Restarted ${billed.tax} runs`, ".outcomes");
+  await ui.see("had already been restarted", ".outcomes");
+  const counts = /Restarted (\d+) runs?\s*(\d+) runs? had/.exec(await ui.page.innerText(".outcomes"))!;
+  expect(Number(counts[1]) + Number(counts[2])).toBe(billed.tax);
   await ui.press("Dismiss");
   await waitForBilling();
   expect(calls.load - before).toBe(billed.tax);
