@@ -56,7 +56,7 @@ it("starts a task with one attempt again only if the operator asks for that", as
   await ui.open("runs?id=p");
   await ui.press("Retry");
   await ui.see('"transfer" allows one attempt', ".repair-plan:has-text('Left out')");
-  await ui.page.check("[name=repeatUnknown]");
+  await ui.page.click("[name=repeatUnknown]");
   await ui.see("a second time", ".repair-plan:has-text('What will happen')");
   await ui.press("Retry 1 run");
   await ui.see("Succeeded", "header .badge");
@@ -68,7 +68,7 @@ it("says that a child's parent stays failed, and offers to retry it", async () =
   await ui.open(`runs?id=${encodeURIComponent(child!.runId)}`);
   await ui.press("Retry");
   await ui.see("Its parent has failed too", ".repair-plan");
-  await ui.page.check("[name=parents]");
+  await ui.page.click("[name=parents]");
   await ui.see("Its parent is repaired too", ".repair-plan");
   await ui.press("Retry 1 run");
   await ui.see("Retried 1 run", ".outcomes");

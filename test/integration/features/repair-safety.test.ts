@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { beforeEach, describe, expect, it } from "vitest";
 import { applyRepairs, createApp, previewRepairs } from "../../../adapters/app/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { type NodeContext, workflow } from "../../../src/mod.ts";
+import { type NodeContext, type WorkflowContext, workflow } from "../../../src/mod.ts";
 import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
 import { withMiddleware } from "../../../src/run/api/middleware.ts";
 import type { RepairRequest } from "../../../src/run/api/repair-runs.ts";
@@ -54,7 +54,7 @@ describe("a task with one attempt whose outcome is unknown", () => {
   const hide = () => Promise.reject(new Error("The payment has failed"));
   const inner = workflow("inner", (_: string, ctx) => transfer(ctx).catch(hide));
 
-  it.each<[string, (ctx: NodeContext) => Promise<unknown>]>([
+  it.each<[string, (ctx: WorkflowContext<string>) => Promise<unknown>]>([
     ["fails the run", transfer],
     ["is replaced by another error", (ctx) => transfer(ctx).catch(hide)],
     [
