@@ -8,7 +8,6 @@
  */
 import { warnInRunLog } from "../scope/write-log-line.ts";
 import type { FunctionEnding } from "./function-ending.ts";
-import { outsideTick } from "./identity/call-order.ts";
 import { manualSection, refusal } from "./identity/problems.ts";
 import type { KernelState } from "./kernel-state.ts";
 import type { WorkflowActivity } from "./workflow-activity.ts";
@@ -55,7 +54,7 @@ export class StallWatch {
     const { attempt, open, position } = this.#kernel;
     const [activity, nowMs] = [this.#activity, this.#nowMs];
     if (this.#ending.isStopped || !position.isInPast) return;
-    if (!open.isIdle || open.waitingForChild.size > 0 || !this.#isNextCallFromTick) this.#activeMs = nowMs;
+    if (!open.isIdle || open.waitingForChild.size > 0 || !this.#kernel.isNextCallFromTick) this.#activeMs = nowMs;
     if (activity.runningTaskCount > 0 || activity.progressCount !== this.#progressCount) this.#progressMs = nowMs;
     this.#progressCount = activity.progressCount;
     const stalledMs = nowMs - this.#activeMs;
@@ -70,17 +69,6 @@ export class StallWatch {
     }
     const text = `The replay has made no call for ${haltAfterMs / 60_000} minutes, and no run of the workflow has progressed in this process. ${advice}, and retry the run.`;
     this.#ending.close({ thrown: refusal("replay-stalled", text) });
-  }
-
-  /** Whether an earlier execution made the next call without waiting for a timer, plain I/O or a limiter. */
-  get #isNextCallFromTick(): boolean {
-    const { log, earlierPauses, position } = this.#kernel;
-    let next: { readonly slot: string; readonly seq: number } | undefined;
-    for (const slot of position.listAhead()) {
-      const seq = log.find(slot)?.seq ?? Number.POSITIVE_INFINITY;
-      if (!next || seq < next.seq) next = { slot, seq };
-    }
-    return !next || (log.find(next.slot) ?? earlierPauses.find(next.slot))?.order?.cause !== outsideTick;
   }
 
   get #nowMs(): number {

@@ -48,6 +48,10 @@ export class BodyValues {
     return this.#clock !== undefined || this.#draws !== undefined;
   }
 
+  get hasReadClock(): boolean {
+    return this.#clock !== undefined;
+  }
+
   get lastReadMs(): number | undefined {
     this.#takeAwaited();
     return this.#hasFirstRules ? undefined : this.#clock?.lastMs;

@@ -1,0 +1,53 @@
+/**
+ * Keeps a replay from waiting where the first execution did not:
+ *
+ * 1. Runs share a throttle, which compares the clock with the time of its latest call.
+ * 2. A run wakes after a week. Its replay gives the throttle the time of a week ago, so the throttle sets a timer for a week.
+ * 3. The replay has nothing else to do, and first made its next call without any timer. So that timer fires now.
+ */
+import type { EarlyFire } from "../../../run/globals/body/body-globals-interface.ts";
+import { outsideBody } from "../../graph/nodes/body-context.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import { replayOf } from "../replay.ts";
+
+/** A timer may also be the timeout of I/O that the first execution found cached. That I/O gets this long, until a timer has been skipped. */
+const graceMs = 250;
+
+export class TimerSkipper {
+  readonly #attempt: TaskAttempt;
+  /** Ordered by their due times, so that they fire in the order that waiting would give them. */
+  readonly #timers: { readonly dueMs: number; readonly fire: EarlyFire }[] = [];
+  #isWatching = false;
+  #hasSkipped = false;
+
+  constructor(attempt: TaskAttempt) {
+    this.#attempt = attempt;
+  }
+
+  add(delayMs: number, fire: EarlyFire): void {
+    const dueMs = this.#attempt.options.scope.ports.clock.monotonicMs() + delayMs;
+    this.#timers.splice(this.#timers.findLastIndex((each) => each.dueMs <= dueMs) + 1, 0, { dueMs, fire });
+    if (!this.#isWatching) outsideBody(() => this.#checkAfter(this.#hasSkipped ? 1 : graceMs));
+  }
+
+  #checkAfter(delayMs: number): void {
+    const { callCount, options } = this.#attempt;
+    this.#isWatching = true;
+    options.scope.ports.timers.after(delayMs, () => this.#check(callCount), { keepAlive: false });
+  }
+
+  #check(lastCallCount: number): void {
+    const replay = replayOf(this.#attempt);
+    if (replay.isClosed || this.#attempt.isOver || !replay.isRepeating) this.#timers.length = 0;
+    const isActive = this.#attempt.callCount !== lastCallCount || replay.activeCallCount > 0;
+    const hasFired = !isActive && this.#timers.length > 0 && replay.isNextCallFromTick && this.#fireEarliest();
+    this.#hasSkipped ||= hasFired;
+    this.#isWatching = false;
+    if (this.#timers.length > 0) this.#checkAfter(this.#hasSkipped && (hasFired || isActive) ? 1 : graceMs);
+  }
+
+  #fireEarliest(): boolean {
+    while (this.#timers.length > 0) if (this.#timers.shift()!.fire()) return true;
+    return false;
+  }
+}
