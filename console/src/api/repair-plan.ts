@@ -15,6 +15,7 @@ import { repairOptionsToWire, repairPreviewFromWire } from "../../../src/server/
 import type { Progress } from "./bulk-actions.ts";
 import { client, hasCode, isOutcomeUnknown, messageOf } from "./client.ts";
 import { isHalted, isUnfinished, type Run, RunErrorSchema, RunStatus, statusName, toMs } from "./messages.ts";
+import { sendOnce } from "./send-once.ts";
 
 export type RepairAction = RepairOptions["action"];
 export type ConsolePlan = RepairPlan<RepairSubject>;
@@ -41,9 +42,15 @@ function createRepairClient(signal: AbortSignal): RepairClient<RepairSubject> {
     preview: async (runId, options) =>
       repairPreviewFromWire(await client.previewRepair({ runId, ...repairOptionsToWire(options) }, { signal })),
     // A request that is in flight is not aborted, because its outcome would then be unknown.
-    repair: async (runId, options) =>
-      (await client.repair({ runId, ...repairOptionsToWire(options), confirm: options.confirm }))
-        .result as RepairResult,
+    repair: (runId, options) =>
+      sendOnce({
+        identity: ["repair", runId, repairOptionsToWire(options)],
+        title: `Repair runs (${options.action})`,
+        // The run may have failed again since a lost response, and a new preview would then confirm a second repair.
+        prepare: () => options.confirm,
+        send: async (confirm) =>
+          (await client.repair({ runId, ...repairOptionsToWire(options), confirm })).result as RepairResult,
+      }),
     toRefusal(error) {
       const code = ConnectError.from(error).findDetails(RunErrorSchema)[0]?.code;
       // A residency violation shares its status code with a missing permission, but concerns one run.

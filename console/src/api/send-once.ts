@@ -78,7 +78,7 @@ async function sendWithStoredKeys<Keys, Result>(id: string, action: Action<Keys,
     sessionStorage.removeItem(id);
     // The user may have meant a second, equal action, and must learn that there was none.
     if (earlier) {
-      const text = `This repeated your request of ${formatTime(sent.sentAtMs)}, and it has taken effect once. For a second effect, send it again.`;
+      const text = `This repeated your request of ${formatTime(sent.sentAtMs)}, which cannot take effect twice. For a second effect, send it again.`;
       postOutcome({ ...subject, id: outcomeId(title, runId), tone: "info", title: `Confirmed: ${title}`, text });
     }
     return result;

@@ -228,27 +228,27 @@ it.each([
   expect(effects).toEqual(["charge", "charge"]);
 });
 
-it.each([["Retry from this task", "Retry from charge", "RetryFrom"]])(
-  "does not repeat a %s after a reload",
-  async (button, confirm, method) => {
-    const runId = `reloaded-${button.replaceAll(" ", "-")}`;
-    const preview = async () => {
-      await ui.press(button);
-      await ui.page.waitForSelector("dialog:has(.repair-plan, [name=confirm])");
-    };
-    await pause("charge", runId, null);
-    await ui.open(`runs?id=${runId}`);
-    await preview();
-    await pressUnconfirmed(confirm, method);
-    await app.runs.wait(runId);
-    await ui.page.reload();
-    await preview();
-    await ui.press(confirm);
-    await closed();
-    await app.runs.wait(runId);
-    expect(effects).toEqual(["charge", "charge"]);
-  },
-);
+it.each([
+  ["Retry", "Retry 1 run", "Repair"],
+  ["Retry from this task", "Retry from charge", "RetryFrom"],
+])("does not repeat a %s after a reload", async (button, confirm, method) => {
+  const runId = `reloaded-${button.replaceAll(" ", "-")}`;
+  const preview = async () => {
+    await ui.press(button);
+    await ui.page.waitForSelector("dialog:has(.repair-plan, [name=confirm])");
+  };
+  await pause("charge", runId, null);
+  await ui.open(`runs?id=${runId}`);
+  await preview();
+  await pressUnconfirmed(confirm, method);
+  await app.runs.wait(runId);
+  await ui.page.reload();
+  await preview();
+  await ui.press(confirm);
+  await closed();
+  await app.runs.wait(runId);
+  expect(effects).toEqual(["charge", "charge"]);
+});
 
 it("passes one breakpoint, applies one edit, and makes and deletes one fork", async () => {
   await pause("notes", "notes", { lines: [] });
