@@ -1,10 +1,10 @@
 /**
- * What runs that wait for a limit or a key cost an app on Postgres, with `onRunEnd` set.
+ * What runs that wait for a limit, a key or a throttle cost an app on Postgres, with `onRunEnd` set.
  *
- *   node bench/lines.ts [--runs 200000] [--keys 10000] [--sample 1000] [--idle-seconds 30]
+ *   node bench/lines.ts [--runs 200000] [--keys 10000] [--throttled 100000] [--sample 1000] [--idle-seconds 30]
  *
  * Each size is compared with a hundredth of it. A blocked key has a holder that waits for a signal, and one run behind it. CPU time
- * includes Postgres and a proxy that counts queries. Set `--runs` or `--keys` to 0 to skip its rows.
+ * includes Postgres and a proxy that counts queries. Set `--runs`, `--keys` or `--throttled` to 0 to skip its rows.
  */
 import process from "node:process";
 import { setTimeout } from "node:timers/promises";
@@ -23,7 +23,13 @@ import { queryNumber } from "./e2e/harness/stores.ts";
 
 const number = (fallback: number) => ({ type: "string", default: String(fallback) }) as const;
 const { values: flags } = parseArgs({
-  options: { runs: number(200_000), keys: number(10_000), sample: number(1_000), "idle-seconds": number(30) },
+  options: {
+    runs: number(200_000),
+    keys: number(10_000),
+    throttled: number(100_000),
+    sample: number(1_000),
+    "idle-seconds": number(30),
+  },
 });
 const [sample, idleMs] = [Number(flags.sample), Number(flags["idle-seconds"]) * 1_000];
 /** After this time, the coordinator is idle, and has dropped the events that it keeps for late watchers. */
@@ -45,16 +51,23 @@ const body = async ({ blocks }: Job, ctx: WorkflowContext<Job>) => {
 };
 const limited = workflow({ name: "limited", concurrency: 1 }, body);
 const keyed = workflow({ name: "keyed", key: (job: Job) => job.key }, body);
+const throttled = workflow({ name: "throttled", throttle: { limit: 100, perMs: 86_400_000 } }, body);
+const unrelated = workflow("unrelated", body);
 
 const postgres = await startPostgres();
 const postgresPid = await queryNumber(postgres.url, "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1)");
 const meter = new MeteringProxy();
 const store = new PostgresSaver({ url: await meter.intercept(postgres.url) });
 const counted = countStoreCalls(store);
-const app = createApp({ graphs: { limited, keyed }, store: counted.saver, onRunEnd: () => void ended++ });
+const app = createApp({
+  graphs: { limited, keyed, throttled, unrelated },
+  store: counted.saver,
+  onRunEnd: () => void ended++,
+});
 const rows: Row[] = [];
 try {
   await app.start();
+  if (flags.throttled !== "0") await measureThrottle(Number(flags.throttled));
   if (flags.runs !== "0") await measureBacklog(Number(flags.runs));
   if (flags.keys !== "0") await measureKeys(Number(flags.keys));
   console.log(markdownTable(rows));
@@ -79,6 +92,23 @@ async function measureBacklog(runs: number): Promise<void> {
     await runConcurrently(size - added, seedingConcurrency, async () => void (await submit(false)));
     added = size;
     report({ waiting: `${size} runs of one limit`, ...(await measureIdle()), ...(await runSample()) });
+  }
+}
+
+/** The first runs use up a day's rate. The sample is of another workflow, which would get no turn if the backlog took slots. */
+async function measureThrottle(runs: number): Promise<void> {
+  const job = { key: "", blocks: false };
+  const submitAll = (count: number, graph: typeof throttled) =>
+    runConcurrently(count, seedingConcurrency, async () => void (await graph.submit(job)));
+  await measureRuns(100, () => submitAll(100, app.graphs.throttled));
+  let added = 0;
+  for (const size of [Math.ceil(runs / 100), runs]) {
+    await submitAll(size - added, app.graphs.throttled);
+    added = size;
+    const idle = await measureIdle();
+    const { runs: running } = await app.runs.list({ statuses: ["running"] });
+    const others = await measureRuns(sample, () => submitAll(sample, app.graphs.unrelated));
+    report({ waiting: `${size} throttled runs`, ...idle, "slots in use": running.length, ...others });
   }
 }
 

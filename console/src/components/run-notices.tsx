@@ -52,6 +52,7 @@ function labelWaiting(waiting: RunWait): string {
 /** Returns, for example, `"acme" of sync` for a key, and `crm for "acme", 2 at a time` for a limit. */
 export function describeLine({ kind, name, value, limit }: Pick<RunLine, "kind" | "name" | "value" | "limit">): string {
   if (kind === "key") return value === undefined ? name : `"${value}" of ${name}`;
+  if (kind === "throttle") return `throttle of ${name}, ${limit.toLocaleString()} per period`;
   return `${name}${value === undefined ? "" : ` for "${value}"`}, ${limit.toLocaleString()} at a time`;
 }
 

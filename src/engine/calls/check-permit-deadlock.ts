@@ -5,6 +5,7 @@ import type { Owned } from "../../run/owner.ts";
 import { findPreview } from "../../run/preview.ts";
 import { limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type Place } from "../../run/run-record.ts";
+import { isThrottle } from "../../run/throttle.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
@@ -42,7 +43,7 @@ export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan)
   if (!stored) return;
   const { spec, state } = stored;
   if (isEnding(state.status) || state.cancelRequested || (!plan && state.status === "interrupted")) return;
-  const permits: NeededPermit[] = [...placesOf(stored)];
+  const permits: NeededPermit[] = placesOf(stored).filter((place) => !isThrottle(place));
   if (plan?.concurrency && !state.woken && spec.kind === "input" && !spec.parent && !limitPlaceOf(stored)) {
     const run = { threadId: runId, input: decodeValue(spec.input), settings: decodeSettings(spec), owner: spec };
     permits.push(...[(await findLimit(plan, run, spec.originPreview)) ?? []].flat());

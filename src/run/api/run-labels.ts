@@ -66,7 +66,7 @@ export function labelLine({ kind, name, value, place }: LabelledLine): string {
   const subject =
     kind === "key"
       ? `the key${value === undefined ? "" : ` "${value}"`} of ${name}`
-      : `the limit ${name}${value === undefined ? "" : ` for "${value}"`}`;
+      : `the ${kind === "throttle" ? "throttle of" : "limit"} ${name}${value === undefined ? "" : ` for "${value}"`}`;
   return place === undefined ? `Needs ${subject}` : `Place ${place} for ${subject}`;
 }
 

@@ -24,10 +24,38 @@ export interface SignalRequest extends Pick<SignalOptions, "idempotencyKey"> {
   readonly context?: Pick<CallerContext, "residency" | keyof Owned>;
 }
 
+/** The signal of a submission: its name, and its payload, which defaults to null. */
+export type StartSignal = readonly [name: string, payload?: unknown];
+
 /** The result of sending a signal. */
 export interface SignalReceipt {
   /** True if the thread had already received this signal, judging by its idempotency key. */
   readonly duplicate: boolean;
+}
+
+/** Throws `InvalidArgument` unless a submission with these options can carry the signal. */
+export function checkStartSignal(
+  signal: unknown,
+  {
+    hasKey,
+    whenBusy = "join",
+    transaction,
+  }: { readonly hasKey: boolean; readonly whenBusy?: unknown; readonly transaction?: unknown },
+): asserts signal is StartSignal {
+  if (!Array.isArray(signal) || signal.length > 2 || typeof signal[0] !== "string")
+    throw invalid(
+      "signal",
+      'must be a name and a payload, such as ["message", text]. To stop a run, call cancel() on its handle',
+    );
+  checkSignalName(signal[0]);
+  if (!hasKey) throw invalid("signal", "needs an app's workflow with a key, which says which run gets it");
+  if (whenBusy !== "join")
+    throw invalid("whenBusy", "cannot be combined with signal, which joins the key's unfinished run");
+  if (transaction !== undefined)
+    throw invalid(
+      "transaction",
+      "cannot be combined with signal, which a rollback could not take back. Submit after the commit",
+    );
 }
 
 /** Throws `InvalidArgument` unless the name is 1 to 256 bytes of text. */

@@ -6,6 +6,7 @@ import type { RunControl } from "../../../run/lifecycle/graceful-stop-control.ts
 import type { ChainLimits } from "../../../run/request/chain-limits.ts";
 import { checkObject, isObject } from "../../../run/request/field-validators.ts";
 import type { Durability } from "../../../run/request/run-settings.ts";
+import type { StartSignal } from "../../../run/request/signal-request.ts";
 import type { StartOptions, StartTime } from "../../../run/request/start-time.ts";
 import type { Residency } from "../../../run/residency/rule.ts";
 import type { Priority } from "../../../run/run-record.ts";
@@ -104,7 +105,14 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
 }
 
 /** Options for `submit`. Without a `threadId`, the run gets a thread of its own. A `runId` makes the call idempotent. */
-export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number] | "user">, StartOptions {
+export interface SubmitOptions
+  extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number] | "user" | "signal">,
+    StartOptions {
+  /**
+   * A signal's name and payload, for a workflow with a `key`. The key's unfinished run gets the signal, or else a new run starts with it.
+   * If a run succeeds without taking a signal that it was not started for, a new run starts with this call's input and options.
+   */
+  signal?: StartSignal | undefined;
   /** The person that the run acts for, or `null` for no user. Default: the user of the run that makes the call, if any. */
   user?: string | null | undefined;
   /**
@@ -125,7 +133,7 @@ export const submission: unique symbol = Symbol("submission");
 
 export interface SubmittedConfig extends InvokeConfig {
   readonly [submission]?: {
-    readonly settings: { readonly start?: StartTime } & AcceptedInput;
+    readonly settings: { readonly start?: StartTime; readonly signal?: StartSignal } & AcceptedInput;
     readonly transaction: Transaction | undefined;
     readonly submitter: string | undefined;
   };

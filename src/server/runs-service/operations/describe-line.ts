@@ -1,11 +1,13 @@
 /** Says where in its line a waiting run stands. */
 
+import type { RunLine } from "../../../run/api/run-response-types.ts";
 import type { RunWait } from "../../../run/api/runs-api.ts";
 import type { LineValues } from "../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../run/run-record.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../run/store/document-store-interface.ts";
+import { isThrottle } from "../../../run/throttle.ts";
 import { decodeEntry, entryOf } from "../../../storage/waits/lines/line-documents.ts";
 import { decodeSettings } from "../../../storage/waits/resumes/inherit-options.ts";
 
@@ -19,7 +21,7 @@ export async function describeLine(
   { place, holders }: { readonly place: Place; readonly holders: readonly string[] },
 ): Promise<Required<Pick<RunWait, "line">>> {
   const { spec } = run;
-  const kind = place.isKey ? "key" : "limit";
+  const kind = kindOfLine(place);
   const value = lineValueOf(run, place);
   const isHolder = holders.includes(spec.runId);
   const found = isHolder
@@ -38,9 +40,13 @@ export async function describeLine(
   return { line };
 }
 
+export function kindOfLine(place: Place): RunLine["kind"] {
+  return place.isKey ? "key" : isThrottle(place) ? "throttle" : "limit";
+}
+
 /** Returns what the key function returned at the run's submission. A later round may have moved the run to the line of another key. */
 export function lineValueOf({ spec }: RunRecord, place: Place): string | undefined {
-  if (!spec.places?.some(({ line }) => line === place.line)) return undefined;
+  if (isThrottle(place) || !spec.places?.some(({ line }) => line === place.line)) return undefined;
   return (decodeSettings(spec) as LineValues).lineValues?.[place.isKey ? "key" : "limit"];
 }
 

@@ -115,7 +115,15 @@ export function exportWebhook(document: StoredDocument, reader: ExportReader): o
 }
 
 export function exportMessage(message: StoredMessage): object {
-  if (message.type === "signal") return { ...pick(message, "id", "name", "payload", "sentAtMs"), ...ownerOf(message) };
+  if (message.type === "signal") {
+    const { input, settings, metadata } = message.submission ?? {};
+    const submission = input && { input: valueToJson(input), settings: settings && valueToJson(settings), metadata };
+    return {
+      ...pick(message, "id", "name", "payload", "sentAtMs"),
+      ...ownerOf(message),
+      ...(submission && { submission }),
+    };
+  }
   return { ...pick(message, "id", "runId", "sentAtMs"), input: valueToJson(message.input) };
 }
 

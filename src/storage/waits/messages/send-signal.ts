@@ -16,7 +16,7 @@ import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
-import { encodeMessage, readMessages, signalTopic } from "./stored-messages.ts";
+import { encodeMessage, readMessages, type SignalSubmission, signalTopic } from "./stored-messages.ts";
 
 /** The limit of one payload. */
 export const maxSignalBytes = 49_152;
@@ -28,6 +28,8 @@ export interface OutgoingSignal {
   readonly options: SignalOptions;
   /** The only run that may take it. */
   readonly runId?: string | undefined;
+  /** See `StoredSignal.submission`. */
+  readonly submission?: SignalSubmission;
 }
 
 /**
@@ -92,11 +94,11 @@ function buildMessage(
   { id, key }: Record<"id" | "key", string>,
   atMs: number,
 ): OutgoingMessage {
-  const { threadId, runId, name, payload = null, options } = signal;
+  const { threadId, runId, name, payload = null, options, submission } = signal;
   const bytes = encodeValue(payload, "payload").length;
   if (bytes > maxSignalBytes)
     throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxSignalBytes}; send a reference`);
-  const recipient = runId !== undefined && { runId };
+  const recipient = { ...(runId !== undefined && { runId }), ...(submission && { submission }) };
   const data = encodeMessage({ type: "signal", id, name, payload, sentAtMs: atMs, ...ownerOf(options), ...recipient });
   return { threadId, runId, key, topic: signalTopic(name), data, atMs };
 }

@@ -1,9 +1,12 @@
 /** The stored form of the messages to a thread: signals, and resumes such as answers (P38). */
 
 import type { ErrorValue } from "../../../errors.ts";
-import type { Owner } from "../../../run/owner.ts";
+import { zoned, zoneOf } from "../../../run/ids.ts";
+import { type Owner, tenantOf } from "../../../run/owner.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import type { RunNote, RunSpec } from "../../../run/run-record.ts";
+import type { RunOptions } from "../../../run/request/run-options.ts";
+import { noteOf, type RunNote, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
+import type { BoundRequest } from "../../../run/runner-interface.ts";
 import type { Mail } from "../../../run/store/thread-claim-types.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { RunFinish, Saver } from "../../checkpoint/saver.ts";
@@ -23,7 +26,13 @@ export interface StoredSignal extends Owner {
   readonly runId?: string;
   /** Set once it has failed the schema of a wait. No other wait takes it, and it stays only to be reported as unhandled. */
   readonly isDiscarded?: true;
+  /** Present if the signal has joined a key's run. It starts a new run if that one succeeds without taking the signal. */
+  readonly submission?: SignalSubmission;
 }
+
+/** What a signal keeps of its request. `threadId` is the key's address. */
+export type SignalSubmission = RunOptions &
+  Pick<BoundRequest, "threadId" | "input" | "settings" | "context" | "within">;
 
 /** A caller's request to continue a run: an answer, a `Command`, `invoke(null)`, or a retry with options. An attempt applies at most one. */
 export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace" | "fromCheckpointId"> {
@@ -90,6 +99,25 @@ export async function readMessages(saver: Saver, threadId: string): Promise<Keye
 
 export async function readSignals(saver: Saver, threadId: string): Promise<Keyed<StoredSignal>[]> {
   return (await readMessages(saver, threadId)).filter((message) => message.type === "signal");
+}
+
+/** A run that was started for passed signals needs no note, because its ID says that it may have got several. */
+export function mayPassSignals({ spec, state }: RunRecord): boolean {
+  return state.status === "succeeded" && (noteOf(state).passesSignals ?? /~signal-[\da-f]{32}$/.test(spec.runId));
+}
+
+/** Returns the ID of the run to which this one passes its signals. */
+export function passedRunIdOf(spec: RunSpec): string {
+  const tenant = tenantOf(spec);
+  const name = `~signal-${hashJson([spec.runId, spec.createdAtMs], 32)}`;
+  return zoned(zoneOf(spec.runId), tenant ? `${tenant}/${name}` : name);
+}
+
+/** Returns the signals that a run has to pass to a new one, oldest first. The caller must have checked the thread's residency rule. */
+export async function readSignalsToPass(saver: Saver, run: RunRecord): Promise<Keyed<StoredSignal>[]> {
+  const { threadId, runId } = run.spec;
+  const signals = mayPassSignals(run) ? await readSignals(saver, threadId) : [];
+  return signals.filter((signal) => signal.submission && !signal.isDiscarded && (signal.runId ?? runId) === runId);
 }
 
 /** Stores a signal that has been accepted before, whatever the thread's limits. Resolves with false if its key is in use. */

@@ -6,7 +6,7 @@ import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readWriter } from "../thread-runs/read-writer.ts";
-import { readSignals, type StoredSignal } from "./stored-messages.ts";
+import { mayPassSignals, readSignals, type StoredSignal } from "./stored-messages.ts";
 
 const maxNames = 100;
 
@@ -19,7 +19,10 @@ export async function readUnhandledSignals(
   run: RunRecord,
 ): Promise<{ readonly unhandledSignals?: readonly UnhandledSignal[] }> {
   const { threadId, runId } = run.spec;
-  let left = (await listSignals(saver, threadId)).filter((signal) => (signal.runId ?? runId) === runId);
+  const isPassedOn = ({ submission, isDiscarded }: StoredSignal) => submission && !isDiscarded && mayPassSignals(run);
+  let left = (await listSignals(saver, threadId)).filter(
+    (signal) => (signal.runId ?? runId) === runId && !isPassedOn(signal),
+  );
   if (left.some((signal) => signal.runId === undefined) && !(await wroteLast(saver, run)))
     left = left.filter((signal) => signal.runId === runId);
   const unhandledSignals = [...Map.groupBy(left, ({ name }) => name)]

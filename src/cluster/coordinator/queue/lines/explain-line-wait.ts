@@ -12,7 +12,9 @@ export async function explainLineWait(store: DocumentStore, record: RunRecord, c
   if (untilMs > clock.wallMs())
     return { reason: "start", message: `The run is delayed until ${new Date(untilMs).toISOString()}.`, untilMs };
   const [first, second] = placesOf(record);
-  const { isKey, name, limit } = second ? (await findBlockingPlace(store, record)).place : first!;
+  const { isKey, name, limit, perMs } = second ? (await findBlockingPlace(store, record)).place : first!;
+  if (perMs)
+    return { reason: "limit", message: `Workflow "${name}" has reached its throttle of ${limit} in ${perMs} ms.` };
   return isKey
     ? { reason: "key", message: `An earlier run of workflow "${name}" with the same key has not finished.` }
     : { reason: "limit", message: `"${name}" has reached its concurrency limit of ${limit}.` };
@@ -24,8 +26,10 @@ export async function findBlockingPlace(
   record: RunRecord,
   isDelayed = false,
 ): Promise<{ readonly place: Place; readonly holders: readonly string[] }> {
-  const [first, second] = placesOf(record);
-  const holders = await readHolders(store, first!.line);
-  const hasKey = second !== undefined && !isDelayed && holders.includes(record.spec.runId);
-  return hasKey ? { place: second, holders: await readHolders(store, second.line) } : { place: first!, holders };
+  const places = placesOf(record);
+  for (let index = 0; ; index++) {
+    const place = places[index]!;
+    const holders = await readHolders(store, place.line);
+    if (isDelayed || index === places.length - 1 || !holders.includes(record.spec.runId)) return { place, holders };
+  }
 }

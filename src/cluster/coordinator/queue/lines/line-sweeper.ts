@@ -40,7 +40,7 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   replace(runId: string, replaces: Replaces): Promise<boolean>;
   /** Lets a waiting record use the permits of `lender` and its ancestors. Resolves with false as `replace` does. */
   lend(runId: string, lender: string): Promise<boolean>;
-  /** Whether this process has a workflow with a key or a limit. */
+  /** Whether this process has a workflow with a key, a limit or a throttle. */
   readonly declaresLines: () => boolean;
   /** False while this process should leave the store's reminders to others. */
   readonly mayReadReminders: () => boolean;
@@ -143,7 +143,9 @@ export class LineSweeper {
     for (let after = reminderPrefix; ; ) {
       const page = await list(after, remindersPerPage);
       const due = page.filter(isDue);
-      const fired = await Promise.all(due.map((document) => this.#logFailure(this.#fire(store, document))));
+      // The permits of a throttle expire together, so the reminders of one line share its writes.
+      const lines = new Map<string, Line>();
+      const fired = await Promise.all(due.map((document) => this.#logFailure(this.#fire(store, document, lines))));
       if (fired.includes(true)) return clock.wallMs();
       const retryMs = clock.wallMs() + standaloneJobIntervalsMs.lines;
       if (due.length < remindersPerPage)
@@ -153,15 +155,18 @@ export class LineSweeper {
   }
 
   /** Resolves with whether the reminder is gone. */
-  async #fire(store: DocumentStore, document: StoredDocument): Promise<boolean> {
+  async #fire(store: DocumentStore, document: StoredDocument, lines: Map<string, Line>): Promise<boolean> {
     if (this.#foreign.has(document.key)) return false;
     const reminder = decodeReminder(document);
     if (await this.#isForeign(store, reminder)) {
       if (this.#foreign.size < maxForeignReminders) this.#foreign.add(document.key);
       return false;
     }
-    if ("line" in reminder) await this.#inspect(store, reminder.line, reminder.holders ?? "all");
-    else if (!(await this.#actOnRun(reminder))) return false;
+    if ("line" in reminder) {
+      const line = lines.get(reminder.line) ?? new Line(reminder.line, this.#options);
+      lines.set(line.id, line);
+      await this.#inspect(store, line, reminder.holders ?? "all");
+    } else if (!(await this.#actOnRun(reminder))) return false;
     this.#lastWorkMs = this.#options.ports.clock.monotonicMs();
     await deleteLineDocument(store, document.key);
     return true;
@@ -185,16 +190,13 @@ export class LineSweeper {
   }
 
   /** Inspects a line's holders. Active ones get a new reminder, because the process that executes them may no longer renew one. */
-  async #inspect(store: DocumentStore, line: string, suspects: readonly string[] | "all"): Promise<void> {
+  async #inspect(store: DocumentStore, line: Line, suspects: readonly string[] | "all"): Promise<void> {
     const { clock, ids } = this.#options.ports;
-    const { active } = await new Line(line, this.#options).advance({
-      suspects,
-      looksAtEntries: true,
-      deletesUnusedPages: true,
-    });
+    const outcome = await line.advance({ suspects, looksAtEntries: true, deletesUnusedPages: true });
+    const active = [...new Set(outcome.active)];
     if (active.length === 0) return;
     const holders = active.length <= maxNamedHolders ? active : undefined;
-    await writeDocument(store, encodeReminder({ line, holders }, clock.wallMs() + reminderDelayMs, ids));
+    await writeDocument(store, encodeReminder({ line: line.id, holders }, clock.wallMs() + reminderDelayMs, ids));
   }
 
   async #scan(store: Saver): Promise<void> {

@@ -32,15 +32,18 @@ export class RunReplacer {
    */
   async replaceEarlierRuns(record: RunRecord): Promise<RunRecord | undefined> {
     const { saver, ports } = this.#lines;
-    const [own, limit] = placesOf(record);
+    const [own, ...later] = placesOf(record);
     const replaced = await this.#joinBatch(own!.line, record);
     if (replaced.has(record.spec.runId)) return undefined;
     if (own!.latestMs === undefined) return record;
     const latestMs = [...replaced.values()].reduce((a, b) => Math.min(a, b), own!.latestMs);
     if (latestMs === own!.latestMs) return record;
     const startMs = Math.min(own!.startMs!, latestMs);
-    // The position in the limit's line moves forward too, or a long burst would keep sending its run to the end of that line.
-    const behind = limit ? [{ ...limit, position: Math.min(limit.position, Math.floor(startMs) * 1_000) }] : [];
+    // The position in the later lines moves forward too, or a long burst would keep sending its run to their end.
+    const behind = later.map((place) => ({
+      ...place,
+      position: Math.min(place.position, Math.floor(startMs) * 1_000),
+    }));
     const places = [{ ...own!, startMs, latestMs }, ...behind];
     return await saver.updateRun(record.spec.runId, addNote(record, { places }, ports.clock.wallMs()));
   }

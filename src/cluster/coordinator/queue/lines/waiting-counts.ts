@@ -6,6 +6,7 @@ import { keyOf, type Place, priorities, type RunSpec } from "../../../../run/run
 import { storeOf } from "../../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
+import { isThrottle } from "../../../../run/throttle.ts";
 import { entriesOf, queueGroup, readHolders } from "../../../../storage/waits/lines/line-documents.ts";
 import { createLruCache, type LruCache } from "../../../../util/create-lru-cache.ts";
 
@@ -43,7 +44,7 @@ export class WaitingCounts {
    */
   async admit(
     spec: RunSpec,
-    bounds: { line?: number | undefined; queueKey?: number | undefined },
+    bounds: { line?: number | undefined; throttle?: number | undefined; queueKey?: number | undefined },
     submittedBy: string | undefined,
     onPassed: (() => void)[],
   ): Promise<void> {
@@ -54,10 +55,9 @@ export class WaitingCounts {
       (submittedBy !== undefined && (await readHolders(this.#store, place.line)).includes(submittedBy));
     for (const place of spec.places ?? []) {
       const all = [entriesOf(place.line)];
-      if (bounds.line !== undefined && !place.isKey && !(await hasRoom(place, all, bounds.line)))
-        throw fullError(
-          `The concurrency limit "${place.name}" has ${bounds.line} waiting runs. Retry later or raise its maxWaiting.`,
-        );
+      const [kind, bound] = isThrottle(place) ? ["throttle of", bounds.throttle] : ["concurrency limit", bounds.line];
+      if (bound && !place.isKey && !(await hasRoom(place, all, bound)))
+        throw fullError(`The ${kind} "${place.name}" has ${bound} waiting runs. Retry later or raise its maxWaiting.`);
       const own = place.isKey ? all : priorities.map((priority) => `${all[0]}${queueGroup(spec, priority)}/`);
       if (bounds.queueKey !== undefined && !(await hasRoom(place, own, bounds.queueKey)))
         throw fullError(

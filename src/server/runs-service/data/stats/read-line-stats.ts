@@ -10,7 +10,7 @@ import { maxDocumentsPerQuery } from "../../../../run/store/document-store-inter
 import { searchIndexOf, storesOf } from "../../../../storage/search/execute-search.ts";
 import { isInTenant, tenantScopes } from "../../../../storage/search/tenant-scopes.ts";
 import { eachWaitingEntry, entriesOf, entryOf, readHolders } from "../../../../storage/waits/lines/line-documents.ts";
-import { lineValueOf } from "../../operations/describe-line.ts";
+import { kindOfLine, lineValueOf } from "../../operations/describe-line.ts";
 import { mayReadRun, mayReadStore } from "../check-access.ts";
 import type { DataOptions } from "../data-options.ts";
 import { readIntactRun } from "../read-intact-run.ts";
@@ -66,7 +66,7 @@ class LineReader {
     const value = lineValueOf(record, place);
     return {
       line,
-      kind: isKey ? "key" : "limit",
+      kind: kindOfLine(place),
       name,
       ...(value !== undefined && { value }),
       limit,
