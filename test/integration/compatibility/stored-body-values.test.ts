@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
+import { workflow } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { invite } from "../../fixtures/body-values/graph.ts";
 import { defineInvite } from "../../fixtures/salted-body-values/graph.ts";
@@ -31,7 +32,19 @@ test("a run that version 0.8.0 left waiting gets the same times and random value
 
 const io = () => new Promise<void>((resolve) => setImmediate(resolve));
 
-test("so does a run with salts and a reading of the clock", async () => {
+test("that run keeps the real clock after plain I/O", async () => {
+  const reading = workflow("invite", async (_: unknown, ctx) => {
+    await ctx.task("send", () => "sent");
+    ctx.interrupt("Accepted?");
+    await ctx.waitForSignal("close").then(io);
+    return [[Date.now()]] as (string | number)[][];
+  });
+  const startMs = Date.now();
+  const [[readMs]] = (await finishStoredRun("body-values", reading)) as [[number]];
+  expect(readMs).toSatisfy((ms: number) => ms >= startMs && ms <= Date.now());
+});
+
+test("a run with salts and a reading of the clock gets the same times and random values", async () => {
   expect(await finishStoredRun("salted-body-values", defineInvite(io))).toEqual([
     ["2027-01-01T00:00:00.000Z", 0.6053415540118589, "4aa1d689-08fa-4a67-8fea-a349e0c816d9"],
     ["2027-01-01T00:00:00.500Z", 0.909140900430521, "f7fb5963-0252-4544-b61c-23d2459bcdd9"],

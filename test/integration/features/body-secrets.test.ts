@@ -68,7 +68,8 @@ test("a personal export has no salt and no seed", async () => {
     .map((data) => new TextDecoder().decode(data))
     .join();
   const secrets = [...stored.matchAll(/"(?:seed|bodySalt)":"([^"]+)"/g)].map(([, secret]) => secret!);
-  const exported = JSON.stringify(await Array.fromAsync(exportPersonalData(saver, { user: "mia" })));
+  let exported = "";
+  for await (const record of exportPersonalData(saver, { user: "mia" })) exported += JSON.stringify(record);
   expect(secrets).toHaveLength(4);
   expect(exported).toContain("found");
   for (const secret of secrets) expect(exported).not.toContain(secret);

@@ -165,7 +165,7 @@ describe("a replay that draws another number of UUIDs", () => {
   const drawKeyOnce = (execution: number) => [execution === 0 && crypto.randomUUID(), crypto.randomUUID()];
 
   test.each<[string, Body]>([
-    ["halts before a task", (ctx, _, n) => ctx.task("mail", () => true, drawKeyOnce(n))],
+    ["halts before a task", (ctx, _, n) => ctx.task("mail", (_ids) => true, drawKeyOnce(n))],
     ["halts at a wait", (_, __, n) => drawKeyOnce(n)],
     ["halts after plain I/O", (_, io, n) => io(10).then(() => drawKeyOnce(n))],
     ["halts if the draws follow the call", (ctx, _, n) => Promise.all([ctx.task("load", () => true), drawKeyOnce(n)])],
