@@ -149,7 +149,7 @@ it.each<[string, () => Promise<unknown>]>([
 
 it("does not run a task function after a pause", async () => {
   const pay = vi.fn();
-  await expect(callLate(paused, task("pay", pay))).rejects.toThrow("interrupted");
+  await expect(callLate(paused, task("pay", pay))).rejects.toThrow("pausing");
   expect(pay).not.toHaveBeenCalled();
 });
 

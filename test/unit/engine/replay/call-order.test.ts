@@ -93,7 +93,7 @@ describe("calls without ids, after plain I/O", () => {
     expect(thread.effects).toEqual(["b"]);
   });
 
-  test("are accepted in one map, and in the later steps of its branches", async () => {
+  test.each(["repeated", "cached"])("are accepted in one map and in its later steps, if the I/O is %s", async (io) => {
     const thread = new TestThread();
     const mail = forEachItem(async (ctx, item) => {
       const loaded = await ctx.task("step", () => thread.act(item, latencies[item]));
@@ -101,7 +101,7 @@ describe("calls without ids, after plain I/O", () => {
     });
     const program: Program = (ctx) => thread.delay(5).then(() => mail(ctx));
     await thread.run(program);
-    expect(await thread.answer(program)).toEqual(["mail a", "mail b", "mail c", true]);
+    expect(await thread.answer(io === "cached" ? mail : program)).toEqual(["mail a", "mail b", "mail c", true]);
     expect(thread.effects).toHaveLength(6);
   });
 
