@@ -76,7 +76,8 @@ test("a separate worker in a zone", async () => {
   const [region, url] = ["eu-west-1", `${await createDatabase()}?agentmatic_zone=eu`];
   await using eu = await Cluster.open("postgres", { region, url });
   const { address } = await eu.startWorker({ graphs, region });
-  await using store = new RegionalSaver({ eu: PostgresSaver.fromUrl(eu.url) });
+  await using inner = PostgresSaver.fromUrl(eu.url);
+  const store = new RegionalSaver({ eu: inner });
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [address] });
   await expectRulesToApply(store, { store, cluster, region }, "eu::");
 }, 240_000);

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { noteOf } from "../../../src/run/run-record.ts";
@@ -16,7 +16,8 @@ import { until } from "../../support/wait.ts";
 test("a stored throttle keeps its period, and a stored signal starts its run", async () => {
   const path = join(createProject(), "store.db");
   writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures/job-rules/store.db.gz"))));
-  await using store = await openStore(`sqlite://${path}`);
+  const store = await openStore(`sqlite://${path}`);
+  onTestFinished(() => store.close());
   const startedAtMs = noteOf((await store.getRun("started"))!.state).startedAtMs!;
   const startAfter = async (elapsedMs: number) => {
     const offsetMs = startedAtMs + elapsedMs - Date.now();

@@ -108,7 +108,11 @@ describe("a rate limit in a workflow", () => {
       await Promise.all(pages.map(fetchPage));
     });
     const app = await start({ crawl });
-    const updates = await ports.settle(Array.fromAsync(app.graphs.crawl.stream([1, 2, 3], { threadId: "t" })));
+    const updates: unknown[] = [];
+    const read = async () => {
+      for await (const update of app.graphs.crawl.stream([1, 2, 3], { threadId: "t" })) updates.push(update);
+    };
+    await ports.settle(read());
     expect(times).toHaveLength(3);
     expect(times[2]! - times[0]!).toBeGreaterThanOrEqual(1_900);
     expect(JSON.stringify(updates)).not.toContain("ctx.limit");
