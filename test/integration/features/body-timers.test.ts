@@ -65,3 +65,19 @@ test("a timeout does not fire early around a call, around I/O that the first exe
   });
   expect([status, firedCount]).toEqual(["succeeded", 0]);
 });
+
+test.each(["before", "after"])(
+  "a timeout that is set %s a call does not fire early while a busy limiter delays the replay",
+  async (order) => {
+    let [executionCount, firedCount] = [0, 0];
+    const status = await wakeOldRun(async (ctx, { ports }) => {
+      const limit = <T>(job: () => Promise<T>) => (++executionCount > 2 ? sleep(ports.timers, 1_000).then(job) : job());
+      const bill = () => limit(() => ctx.task("bill", () => true));
+      Date.now();
+      const early = order === "after" ? bill() : undefined;
+      const timer = setTimeout(() => firedCount++, hourMs);
+      await (early ?? bill()).finally(() => clearTimeout(timer));
+    });
+    expect([status, firedCount]).toEqual(["succeeded", 0]);
+  },
+);

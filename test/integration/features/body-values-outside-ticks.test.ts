@@ -161,6 +161,16 @@ describe("after a retry, a duration counts from the time that the body has read"
   });
 });
 
+test("a duration counts from the real time if plain I/O has passed since the body read its clock", async () => {
+  const site = await start(async (ctx, io) => {
+    Date.now();
+    await io(60_000);
+    return await ctx.waitForSignal("go", { timeoutMs: 50_000 });
+  });
+  await site.ports.advance(90_000);
+  expect((await site.get("r")).status).toBe("interrupted");
+});
+
 describe("a replay that draws another number of UUIDs", () => {
   const drawKeyOnce = (execution: number) => [execution === 0 && crypto.randomUUID(), crypto.randomUUID()];
 

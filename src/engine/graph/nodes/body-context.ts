@@ -17,7 +17,7 @@ export interface BodyOutcome {
 export interface WorkflowBody extends BodyGlobals {
   /** Whether the body has read the clock or a random value since its latest outcome. */
   readonly hasReadValues: boolean;
-  /** The latest time that the body has read since that outcome. The duration of a wait counts from it. */
+  /** The latest time that the body has read in this turn of the event loop. The duration of a wait counts from it. */
   readonly lastReadMs: number | undefined;
   /** Called before each durable call, in its async context. If it returns an error, the function is closed and the call is not made. */
   beforeCall(): Error | undefined;

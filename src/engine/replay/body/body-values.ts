@@ -54,7 +54,7 @@ export class BodyValues {
 
   get lastReadMs(): number | undefined {
     this.#takeAwaited();
-    return this.#hasFirstRules ? undefined : this.#clock?.lastMs;
+    return this.#hasFirstRules ? undefined : this.#clock?.lastReadMs;
   }
 
   readNowMs(): number {

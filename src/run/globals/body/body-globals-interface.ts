@@ -9,7 +9,7 @@ export interface BodyGlobals {
   /** Called when the body sets a plain timer. Returns the function to call when that fires, if the body needs to know. */
   watchTimer(): (() => void) | undefined;
   /** Called likewise. Returns the function to register the timer with, if a replay may need it to fire early. */
-  findTimerSkipper(): ((delayMs: number, fire: EarlyFire) => void) | undefined;
+  findTimerSkipper(delayMs: number): ((fire: EarlyFire) => void) | undefined;
 }
 
 /** Makes a timer fire now. Returns false if it has fired or been cleared already. */

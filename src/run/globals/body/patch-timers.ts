@@ -53,12 +53,12 @@ function setCallbackTimer(body: BodyGlobals, set: (...args: unknown[]) => Timer,
     return callback.apply(this, given);
   }
   const timer = set(fire, delayMs, ...values);
-  const skip = body.findTimerSkipper();
+  const skip = body.findTimerSkipper(Number(delayMs) || 0);
   if (!skip) return timer;
   // The callback must run in this async context, which a promise keeps.
   const early = Promise.withResolvers<void>();
   void early.promise.then(() => fire.apply(timer, values));
-  skip(Number(delayMs) || 0, () => {
+  skip(() => {
     // Nothing waits for a timer that does not keep the process alive.
     if (timer._destroyed !== false || !timer.hasRef()) return false;
     clearTimeout(timer as never);
@@ -70,12 +70,12 @@ function setCallbackTimer(body: BodyGlobals, set: (...args: unknown[]) => Timer,
 
 function setPromiseTimer(body: BodyGlobals, set: PromiseTimers["setTimeout"], args: unknown[]): Promise<unknown> {
   const [delayMs, value, options] = args as [number?, unknown?, { signal?: AbortSignal; ref?: boolean }?];
-  const skip = options?.ref === false ? undefined : body.findTimerSkipper();
+  const skip = options?.ref === false ? undefined : body.findTimerSkipper(Number(delayMs) || 0);
   if (!skip) return set(...args);
   const early = new AbortController();
   const signal = options?.signal ? AbortSignal.any([options.signal, early.signal]) : early.signal;
   let isPending = true;
-  skip(Number(delayMs) || 0, () => {
+  skip(() => {
     if (isPending) early.abort();
     return isPending;
   });
