@@ -85,10 +85,12 @@ function buildStatements(sql: SearchDialect, query: CountQuery): { groups: strin
       FROM (${records} LIMIT (SELECT @unlimited)) u WHERE ended_at IS NULL OR ended_at >= @endedSinceMs AND ended_at < @endedUntilMs
       GROUP BY 1, 2, 3, 4
     ) g ORDER BY listed_id IS NOT NULL, part DESC LIMIT @limit`;
+  // A run has up to three places: those of its key, its limit and its throttle.
+  const lines = ["line_0", "line_1", "line_2"];
   const placed = unfinished.map(
-    (from) => `SELECT ${id} AS id, ${sql.run.line(0)} AS line_0, ${sql.run.line(1)} AS line_1 FROM ${from}`,
+    (from) => `SELECT ${id} AS id, ${lines.map((line, index) => `${sql.run.line(index)} AS ${line}`)} FROM ${from}`,
   );
-  const busiest = ["line_0", "line_1"].map(
+  const busiest = lines.map(
     (line) => `SELECT id FROM (
       SELECT min(id) AS id FROM placed WHERE ${line} <> '' GROUP BY ${line} ORDER BY count(*) DESC LIMIT ${maxSampledLines}
     ) m`,

@@ -51,6 +51,7 @@ export function formatRun(run: RunView): string {
       "status",
       run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : formatStatus(run),
     ],
+    ["replaced by", run.replacedBy],
     ["child of", run.parentRunId],
     ["answered", run.answer && formatAnswer(run.answer)],
     ["graph", `${run.graph.name} ${run.graph.version}`],

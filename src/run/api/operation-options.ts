@@ -131,7 +131,7 @@ export const reusedResponses: readonly ReusedResponse[] = [
       runId: true, threadId: true, graph: true, status: true, attempt: true, active: true, cancelRequested: true, createdAtMs: true,
       endedAtMs: true, caller: true, user: true, metadata: true, correlationId: true, workerId: true, checkpointId: true, error: true,
       history: true, waiting: true, rejection: true, superseded: true, notice: true, after: true, isAnswerPending: true, parentRunId: true,
-      answer: true, unhandledSignals: true, resumeKey: true, repairResult: true,
+      answer: true, unhandledSignals: true, replacedBy: true, resumeKey: true, repairResult: true,
     } satisfies OptionNames<Runs.RunView>,
   },
   {

@@ -190,6 +190,7 @@ export class TenantNamespace {
     ...view,
     runId: this.toTenantId(view.runId),
     ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
+    ...(view.replacedBy === undefined ? {} : { replacedBy: this.toTenantId(view.replacedBy) }),
     threadId: this.toTenantId(view.threadId),
     ...(view.waiting && { waiting: this.#withOwnBlockers(view.waiting) }),
   });

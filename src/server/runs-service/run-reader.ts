@@ -13,6 +13,7 @@ import { describePause } from "../../storage/waits/describe-pause.ts";
 import { readUnhandledSignals } from "../../storage/waits/messages/unhandled-signals.ts";
 import { readAnswer } from "../../storage/waits/resumes/approver-documents.ts";
 import { readLatestAnswer } from "../../storage/waits/resumes/read-latest-answer.ts";
+import { findReplacement } from "../../storage/waits/thread-runs/find-replacement.ts";
 import { isFailureReplaced } from "../../storage/waits/thread-runs/is-failure-replaced.ts";
 import { findRun } from "./find-run.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
@@ -65,6 +66,15 @@ export class RunReader {
     return run && (await enforcer.mayReadRun(run.spec))
       ? { ...view, ...(await readUnhandledSignals(saver, run)) }
       : view;
+  }
+
+  /** Adds the run that has taken this one's place, if any. */
+  async withReplacement(view: RunView, record: RunRecord): Promise<RunView> {
+    const { saver, enforcer } = this.#coordinator;
+    if (!view.superseded || !(await enforcer.mayReadRun(record.spec))) return view;
+    // The run must stay readable when the others are not.
+    const replacedBy = await findReplacement(saver, record).catch(() => undefined);
+    return replacedBy === undefined ? view : { ...view, replacedBy };
   }
 
   /** Completes the view in a result. If the run has woken since, the result stays that of its pause. */

@@ -99,7 +99,7 @@ it("shows the input of a graph's run that was cancelled before it started", asyn
   await ui.see("second note", "[role=tabpanel]");
 });
 
-it("shows a replaced run's input and last error", async () => {
+it("shows a replaced run's input and last error, and links to its replacement", async () => {
   await app.graphs.sync.submit("acme:old edit", { runId: "old" });
   await pauses("old");
   await app.graphs.sync.submit("acme:new edit", { runId: "new" });
@@ -107,6 +107,8 @@ it("shows a replaced run's input and last error", async () => {
   await ui.see("Replaced", ".notice");
   await ui.see("The CRM is down", ".notice");
   await ui.see("old edit", "[role=tabpanel]");
+  await ui.page.click(".notice:has-text('Replaced') a:text('new')");
+  await ui.see("Run new", "h1");
 });
 
 it("sends one answer for a double click, and names its sender", async () => {

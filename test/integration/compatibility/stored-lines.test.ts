@@ -26,3 +26,12 @@ test("stored lines keep their holder, their order, their values and their remind
   expect(worked.slice(0, 2)).toEqual(["final", "a1"]);
   expect(worked.filter((text) => text.startsWith("a"))).toEqual(["a1", "a2", "a3"]);
 });
+
+test("a stored run names the run that has replaced it", async () => {
+  const path = join(createProject({}), "store.db");
+  const fixture = join(import.meta.dirname, "../../fixtures/replaced-run/store.db.gz");
+  await writeFile(path, gunzipSync(await readFile(fixture)));
+  await using app = createApp({ name: "replaced run", graphs: defineJobs(() => undefined), store: `sqlite:${path}` });
+  await app.start();
+  expect(await app.runs.get("draft")).toMatchObject({ superseded: "replaced", replacedBy: "final" });
+});

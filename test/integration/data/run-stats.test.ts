@@ -29,6 +29,11 @@ const sharingVendor = (name: string) =>
   workflow({ name, concurrency: { name: "vendor", limit: 1 } }, (_input: string, ctx) => ctx.waitForSignal("go"));
 const [assess, review] = [sharingVendor("assess"), sharingVendor("review")];
 
+const mail = workflow(
+  { name: "mail", key: (to: string) => to, concurrency: 5, throttle: { limit: 1, perMs: hourMs } },
+  (_to: string, ctx) => ctx.waitForSignal("go"),
+);
+
 async function listIds(runs: Pick<DataApi, "searchRuns">, filter: SearchRunsRequest): Promise<string[]> {
   const ids: string[] = [];
   for (let after: string | undefined; ; ) {
@@ -77,7 +82,7 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
     onTestFinished(() => context.dispose());
     const plain = await context.open();
     const saver = isEncrypted ? encrypted(plain, { keys }) : plain;
-    const app = await inApp({ job, sync, assess, review }, saver);
+    const app = await inApp({ job, sync, assess, review, mail }, saver);
     const reaches = (runId: string, status: RunStatus) =>
       vi.waitUntil(async () => (await app.runs.get(runId)).status === status, { timeout: 30_000, interval: 20 });
     return { saver, app, reaches };
@@ -180,6 +185,17 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
       { counts: { queued: 5, interrupted: 1 }, oldestQueued: { runId: "a2" } },
     ]);
     await expectListsToMatch(app.runs, await read());
+  }, 60_000);
+
+  test("a tenant's share of a throttle counts only its own runs", async () => {
+    const { app, reaches } = await start();
+    await app.graphs.mail.submit("a", { runId: "first", tenant: "large" });
+    await reaches("first", "interrupted");
+    for (const tenant of ["large", "small"]) await app.graphs.mail.submit("b", { tenant });
+    const readWaiting = async (tenant?: string) =>
+      (await app.runs.getStats({ graph: "mail", tenant })).lines.find(({ kind }) => kind === "throttle")?.waiting;
+    await expect.poll(() => readWaiting(), { timeout: 30_000 }).toBe(2);
+    expect(await readWaiting("small")).toBe(1);
   }, 60_000);
 
   test("a workflow and a tenant see a limit that others fill, without reading the others' backlog", async () => {

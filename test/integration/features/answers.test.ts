@@ -313,3 +313,12 @@ test("a race of signals and a sleep is a wait for a signal, until the sleep's en
   const { runs } = await app.runs.searchRuns({ waitingFor: ["signal"] });
   expect(runs).toMatchObject([{ waiting: { signal: "payment", untilMs: expect.any(Number) } }]);
 });
+
+test("a run whose question new input has replaced names that input's run", async () => {
+  const { ports, app } = await pause("twice");
+  for (const runId of ["second", "third"]) {
+    await app.graphs.twice.submit(0, { runId, threadId: "r" });
+    await ports.advance(500);
+  }
+  expect(await app.runs.get("r")).toMatchObject({ superseded: "replaced", replacedBy: "second" });
+});

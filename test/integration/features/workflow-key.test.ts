@@ -206,7 +206,11 @@ describe("a debounce", () => {
     const replaced = await submit({ id: "1" });
     await submit({ id: "2" });
     await ports.advance(5_000);
-    expect(await ports.settle(a.runs.get("1"))).toMatchObject({ status: "cancelled", superseded: "replaced" });
+    expect(await ports.settle(a.runs.get("1"))).toMatchObject({
+      status: "cancelled",
+      superseded: "replaced",
+      replacedBy: "2",
+    });
     const refusal = errorWith("FailedPrecondition", { reason: "retry-thread-advanced" });
     for (const retry of [() => replaced.retry(), () => replaced.previewRetry(), () => a.runs.retry("1")])
       await expect(ports.settle<unknown>(retry())).rejects.toEqual(refusal);

@@ -19,6 +19,7 @@ import {
 import { refreshMs, useThreadState } from "../../api/queries.ts";
 import { Chat } from "../../components/chat.tsx";
 import { JsonView } from "../../components/json-view.tsx";
+import { IdLink } from "../../components/labels.tsx";
 import { Notice } from "../../components/notice.tsx";
 import { Card } from "../../components/page.tsx";
 import { PendingInput } from "../../components/pending-input.tsx";
@@ -52,7 +53,7 @@ function Result({ run }: { run: Run }): ReactNode {
       {(isWaiting || isUnfinished(run)) && <OpenWaits run={run} isWaiting={isWaiting} />}
       {run.error && run.error.reason !== "replaced" && <Failure run={run} error={run.error} />}
       {run.status === RunStatus.CANCELLED && <LastTaskError run={run} />}
-      {run.superseded === "replaced" && <Replaced />}
+      {run.superseded === "replaced" && <Replaced run={run} />}
       {!isWaiting && <WaitNotice waiting={run.waiting} />}
     </>
   );
@@ -170,10 +171,16 @@ function OpenWaits({ run, isWaiting }: { run: Run; isWaiting: boolean }): ReactN
   );
 }
 
-function Replaced(): ReactNode {
+function Replaced({ run: { replacedBy } }: { run: Run }): ReactNode {
   return (
     <Notice tone="info" title="Replaced">
-      Newer input or an edit has gone to this thread, so the run needs no answer or retry.
+      {replacedBy ? (
+        <>
+          The run <IdLink page="runs" id={replacedBy} /> has taken its place, so this one needs no answer or retry.
+        </>
+      ) : (
+        "Newer input or an edit has gone to its thread or key, so the run needs no answer or retry."
+      )}
     </Notice>
   );
 }

@@ -73,7 +73,12 @@ export interface LineEntry extends Pick<Place, "limit" | "position" | "ancestors
 /** A scheduled request to inspect a line's holders (by default all of them), or to resume, replace or lend a permit to a waiting run. */
 export type Reminder =
   | { readonly line: string; readonly holders?: readonly string[] | undefined }
-  | { readonly runId: string; readonly replaces?: Replaces | undefined; readonly lender?: string };
+  | {
+      readonly runId: string;
+      readonly replaces?: Replaces | undefined;
+      readonly replacedBy?: string | undefined;
+      readonly lender?: string;
+    };
 
 export type Replaces = NonNullable<Place["replaces"]>;
 

@@ -37,7 +37,7 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   readonly isTracked: (runId: string) => boolean;
   resume(runId: string, line?: string): Promise<ResumeOutcome>;
   /** Resolves with false if only a process in another region may replace the run. */
-  replace(runId: string, replaces: Replaces): Promise<boolean>;
+  replace(runId: string, replaces: Replaces, replacedBy: string | undefined): Promise<boolean>;
   /** Lets a waiting record use the permits of `lender` and its ancestors. Resolves with false as `replace` does. */
   lend(runId: string, lender: string): Promise<boolean>;
   /** Whether this process has a workflow with a key, a limit or a throttle. */
@@ -184,9 +184,11 @@ export class LineSweeper {
     return !(await Promise.all(runIds.map((runId) => scope.includesRun(runId)))).includes(true);
   }
 
-  async #actOnRun({ runId, replaces, lender }: Extract<Reminder, { runId: string }>): Promise<boolean> {
+  async #actOnRun({ runId, replaces, replacedBy, lender }: Extract<Reminder, { runId: string }>): Promise<boolean> {
     if (lender !== undefined) return await this.#options.lend(runId, lender);
-    return replaces ? await this.#options.replace(runId, replaces) : (await this.#options.resume(runId)) !== "excluded";
+    return replaces
+      ? await this.#options.replace(runId, replaces, replacedBy)
+      : (await this.#options.resume(runId)) !== "excluded";
   }
 
   /** Inspects a line's holders. Active ones get a new reminder, because the process that executes them may no longer renew one. */

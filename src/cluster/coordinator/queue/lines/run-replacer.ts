@@ -69,13 +69,14 @@ export class RunReplacer {
     const newest = newestFirst[0]!;
     const interrupting = newestFirst.find((run) => placesOf(run)[0]!.replaces === "all");
     // A later run replaces this batch. It is left to replace the waiting runs before it too, because it inherits their burst's end.
-    const isSuperseded = runs.some((run) => precedes(newest, run) && placesOf(run)[0]!.replaces);
+    const superseding = runs.findLast((run) => precedes(newest, run) && placesOf(run)[0]!.replaces);
     const batchIds = new Set(batch.map(({ spec }) => spec.runId));
     const replaced = new Map<string, number>();
     const replace = async (run: RunRecord) => {
       const isInterrupted = interrupting !== undefined && precedes(run, interrupting);
-      if (!isInterrupted && !(isSuperseded ? batchIds.has(run.spec.runId) : precedes(run, newest))) return;
-      if (await this.#lines.replace(run, isInterrupted ? "all" : "waiting"))
+      if (!isInterrupted && !(superseding ? batchIds.has(run.spec.runId) : precedes(run, newest))) return;
+      const { runId: replacedBy } = (isInterrupted ? interrupting : (superseding ?? newest)).spec;
+      if (await this.#lines.replace(run, isInterrupted ? "all" : "waiting", replacedBy))
         replaced.set(run.spec.runId, placesOf(run)[0]!.latestMs ?? Number.POSITIVE_INFINITY);
     };
     // Runs are cancelled newest first and the holder last, so that cancelling one does not pass the permit to the next.

@@ -2,14 +2,20 @@
 
 import type { LineStats, RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
 import { zoneOf } from "../../../../run/ids.ts";
-import { limitPlaceOf, placesOf } from "../../../../run/run-places.ts";
+import { placesOf } from "../../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../../run/run-record.ts";
 import { storeOf } from "../../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../../run/store/document-scans-and-updates.ts";
 import { maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
 import { searchIndexOf, storesOf } from "../../../../storage/search/execute-search.ts";
 import { isInTenant, tenantScopes } from "../../../../storage/search/tenant-scopes.ts";
-import { eachWaitingEntry, entriesOf, entryOf, readHolders } from "../../../../storage/waits/lines/line-documents.ts";
+import {
+  eachWaitingEntry,
+  entriesOf,
+  entryOf,
+  type LineEntry,
+  readHolders,
+} from "../../../../storage/waits/lines/line-documents.ts";
 import { kindOfLine, lineValueOf } from "../../operations/describe-line.ts";
 import { mayReadRun, mayReadStore } from "../check-access.ts";
 import type { DataOptions } from "../data-options.ts";
@@ -41,7 +47,7 @@ class LineReader {
   readonly #options: DataOptions;
   readonly #request: RunStatsRequest;
   #countedEntries = 0;
-  #tenantBacklog: Promise<Map<string | undefined, RunRecord[]>> | undefined;
+  #tenantBacklog: Promise<Map<string, LineEntry[]>> | undefined;
 
   constructor(options: DataOptions, request: RunStatsRequest) {
     this.#options = options;
@@ -51,7 +57,7 @@ class LineReader {
   async describe(place: Place, record: RunRecord): Promise<LineStats> {
     const { saver } = this.#options;
     const { line, name, limit, isKey } = place;
-    // Tenants share a limit, but never a key.
+    // Tenants share a limit or throttle, but never a key.
     const isShared = !isKey && this.#request.tenant !== undefined;
     const mayReadAll = await mayReadStore(this.#options, this.#request, saver.zones?.get(zoneOf(line)) ?? saver);
     const keepVisible = async (ids: readonly string[]) =>
@@ -108,15 +114,13 @@ class LineReader {
   /** Starts from the tenant's own queued runs, so that the cost does not depend on the other tenants in the line. */
   async #countTenantEntries(line: string): Promise<number> {
     this.#tenantBacklog ??= this.#readTenantBacklog();
-    // A run that waits for its key or its start time has no entry in its limit's line yet.
-    const entries = await inBatches((await this.#tenantBacklog).get(line) ?? [], (run) =>
-      this.#options.saver.getDocument(entryOf(run.spec, limitPlaceOf(run)!, run.state).key),
-    );
-    return entries.filter(Boolean).length;
+    // A run that waits for an earlier permit or its start time has not entered the line yet.
+    const entries = (await this.#tenantBacklog).get(line) ?? [];
+    return (await inBatches(entries, ({ key }) => this.#options.saver.getDocument(key))).filter(Boolean).length;
   }
 
-  /** Groups the tenant's queued runs by the line of their limit. It covers all workflows, because they may share a limit. */
-  async #readTenantBacklog(): Promise<Map<string | undefined, RunRecord[]>> {
+  /** Returns the entries that the tenant's queued runs may have, by line. It covers all workflows, because they may share a limit. */
+  async #readTenantBacklog(): Promise<Map<string, LineEntry[]>> {
     const runIds = new Set<string>();
     for (const [zone, store] of await storesOf(this.#options.saver)) {
       for (const scope of await tenantScopes(zone, store, this.#request)) {
@@ -125,7 +129,10 @@ class LineReader {
         for (const { id } of hits) runIds.add(id);
       }
     }
-    return Map.groupBy(await this.readVisibleRuns([...runIds]), (run) => limitPlaceOf(run)?.line);
+    const entries = (await this.readVisibleRuns([...runIds])).flatMap((run) =>
+      placesOf(run).map((place) => ({ ...entryOf(run.spec, place, run.state), line: place.line })),
+    );
+    return Map.groupBy(entries, ({ line }) => line);
   }
 
   #exceedsScanLimit(entries: number): boolean {
