@@ -2,7 +2,7 @@
 
 import type { RunLine } from "../../../run/api/run-response-types.ts";
 import type { RunWait } from "../../../run/api/runs-api.ts";
-import type { LineValues } from "../../../run/run-places.ts";
+import { type LineValues, shortenLineValue } from "../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../run/run-record.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../run/store/document-scans-and-updates.ts";
@@ -47,7 +47,8 @@ export function kindOfLine(place: Place): RunLine["kind"] {
 /** Returns what the key function returned at the run's submission. A later round may have moved the run to the line of another key. */
 export function lineValueOf({ spec }: RunRecord, place: Place): string | undefined {
   if (isThrottle(place) || !spec.places?.some(({ line }) => line === place.line)) return undefined;
-  return (decodeSettings(spec) as LineValues).lineValues?.[place.isKey ? "key" : "limit"];
+  // Release 0.8 stored the whole value.
+  return shortenLineValue((decodeSettings(spec) as LineValues).lineValues?.[place.isKey ? "key" : "limit"]);
 }
 
 async function findPlace(store: DocumentStore, key: string): Promise<{ place: number; runAhead?: string } | undefined> {

@@ -125,6 +125,8 @@ export class RepairSimulation {
   }
 
   async #observe(job: Job, plan: RepairPlan, request: () => Promise<RepairResult>): Promise<RepairResult> {
+    // A slow request must not let a later one of its key go first.
+    if (this.#sim.chance(0.3)) await this.#sim.sleep(this.#sim.between(0, 400));
     const isPlanned = ({ id }: Job) => plan.runs.some(({ runId, skipped }) => runId === id && !skipped);
     for (const other of job.earlier)
       if (!isPlanned(other) && other.results.length === 0 && other.openRequests > 0) job.mayOvertake.add(other);
