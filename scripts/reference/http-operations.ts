@@ -88,7 +88,7 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     route: "GET /runs/{id}/children",
     summary: "List a run's children",
     description:
-      "`status` is `unfinished`, `succeeded`, `failed` or `cancelled`. `submitted=true` lists the calls of `ctx.submit` instead.",
+      "`status` is `unfinished`, `succeeded`, `failed` or `cancelled`. `submitted=true` lists the calls of `ctx.submit` instead, and `cancelled=true` the runs that an event has cancelled.",
     response: "ChildrenPage",
   },
   getLog: {

@@ -29,6 +29,9 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/storage/search": {
     folders: ["src/run/auth", "src/storage/waits", "src/storage/checkpoint", "src/run", "src/errors"],
   },
+  "src/storage/cancellation": {
+    folders: ["src/storage/search", "src/storage/waits", "src/storage/checkpoint", "src/run", ...base],
+  },
   "src/storage/long-term-store": {
     folders: [
       "src/run/auth",
@@ -147,6 +150,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/sdk/state-graph": {
     folders: [
+      "src/storage/cancellation",
       "src/scheduler",
       "src/sdk/run-handle",
       "src/storage/retention",
@@ -277,6 +281,9 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       ...base,
     ],
   },
+  "src/sdk/events": {
+    folders: ["src/sdk/functional", "src/sdk/state-graph", "src/engine", "src/engine/graph", "src/run", ...base],
+  },
   "src/sdk/functional": {
     folders: [
       "src/engine",
@@ -311,6 +318,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/scheduler": {
     folders: [
+      "src/storage/cancellation",
       "src/storage/model-calls",
       "src/storage/retention",
       "src/storage/long-term-store",
@@ -328,6 +336,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/server/runs-service": {
     folders: [
+      "src/storage/cancellation",
       "src/scheduler",
       "src/storage/feed",
       "src/storage/model-calls",
@@ -426,6 +435,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/mod": {
     folders: [
+      "src/sdk/events",
       "src/sdk/run-handle (types)",
       "src/sdk/url-client",
       "src/run/globals",

@@ -1,4 +1,4 @@
-/** Formats a run's children, the runs that it has submitted, and its model and tool calls. */
+/** Formats a run's children, the runs that it has submitted or cancelled, and its model and tool calls. */
 
 import type { ChildrenPage, ChildView } from "../../../src/run/api/child-runs-api.ts";
 import type { TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
@@ -18,10 +18,10 @@ export function formatChildren({ counts, children }: ChildrenPage): string {
   return `${table}\n${children.length} of ${total} children: ${unfinished} unfinished, ${succeeded} succeeded, ${failed} failed, ${cancelled} cancelled`;
 }
 
-export function formatSubmitted({ counts, children }: ChildrenPage): string {
+export function formatIndependentRuns(relation: "submitted" | "cancelled", { counts, children }: ChildrenPage): string {
   const rows = children.map((child) => [child.runId || "-", child.graph, child.status, formatDetails(child)]);
-  const table = formatTable(["SUBMITTED", "GRAPH", "STATUS", "DETAILS"], rows);
-  return counts.total === children.length ? table : `${table}\n${children.length} of ${counts.total} submitted runs`;
+  const table = formatTable([relation.toUpperCase(), "GRAPH", "STATUS", "DETAILS"], rows);
+  return counts.total === children.length ? table : `${table}\n${children.length} of ${counts.total} ${relation} runs`;
 }
 
 function formatDetails({ run, problem }: ChildView): string {

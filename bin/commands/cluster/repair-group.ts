@@ -106,7 +106,8 @@ export async function confirmAndApply(
 async function confirm(output: Output, plan: RepairPlan): Promise<RepairPlan> {
   const { action } = plan.options;
   const selected = plan.runs.filter(({ skipped }) => !skipped);
-  if (!selected.some(({ discardsWork }) => discardsWork || action !== "retry")) return plan;
+  if (!selected.some(({ discardsWork }) => discardsWork || action !== "retry"))
+    return { ...plan, successors: undefined };
   const question = [
     ...describePlan(plan),
     `${formatCount(selected.length, "run")} will be ${participles[action]}.`,

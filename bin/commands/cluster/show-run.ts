@@ -6,7 +6,7 @@ import { type ListTasksRequest, maxTasksPerPage } from "../../../src/run/api/run
 import type { RunResult, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import type { Timeline, TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
-import { formatCalls, formatChildren, formatSubmitted } from "./format-calls.ts";
+import { formatCalls, formatChildren, formatIndependentRuns } from "./format-calls.ts";
 import { formatPresent, formatRun } from "./format-run.ts";
 import { formatTimeline } from "./format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
@@ -44,6 +44,7 @@ export function addShow(runs: Command): void {
         const listing = { runId, limit: Math.min(limit!, maxChildren) };
         const family = await ifReadable(client.listChildren(listing));
         const submitted = await ifReadable(client.listChildren({ ...listing, submitted: true }));
+        const cancelled = await ifReadable(client.listChildren({ ...listing, cancelled: true }));
         const timeline = await ifReadable(readTimeline(client, runId));
         const allCalls = timeline?.calls ?? [];
         const calls = fromEnd ? allCalls.slice(-limit!) : allCalls.slice(0, limit);
@@ -51,6 +52,7 @@ export function addShow(runs: Command): void {
           ...run,
           ...(family && family.counts.total > 0 && { children: family.children, childCounts: family.counts }),
           ...(submitted?.counts.total && { submitted: submitted.children, submittedCounts: submitted.counts }),
+          ...(cancelled?.counts.total && { cancelled: cancelled.children, cancelledCounts: cancelled.counts }),
           ...(calls.length > 0 && { calls }),
           ...(waitsFor && { waitsFor }),
           ...(hasTasks && tasks),
@@ -64,7 +66,8 @@ export function addShow(runs: Command): void {
           formatRun(run),
           ...formatTimeline({ ...tasks, waits }, handoffs, { isContinued: after !== undefined, fromEnd }),
           ...(family?.children.length && after === undefined ? [formatChildren(family)] : []),
-          ...(submitted?.children.length && after === undefined ? [formatSubmitted(submitted)] : []),
+          ...(submitted?.children.length && after === undefined ? [formatIndependentRuns("submitted", submitted)] : []),
+          ...(cancelled?.children.length && after === undefined ? [formatIndependentRuns("cancelled", cancelled)] : []),
           ...(calls.length > 0 && after === undefined ? [formatCalls(calls, allCalls.length)] : []),
         ];
         output.print(shown, () => blocks.join("\n\n"));

@@ -2,6 +2,7 @@
 
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { NodeContext } from "../graph/nodes/node-context.ts";
 
 export interface WorkerAccess {
@@ -11,6 +12,8 @@ export interface WorkerAccess {
   readonly residency: ResidencyRule | undefined;
   /** The run's position in its thread's admission order. */
   readonly ticket: number;
+  /** Every graph that the worker serves, by name. Undefined with only a checkpointer. */
+  readonly plans: ReadonlyMap<string, Plan> | undefined;
 }
 
 /**

@@ -16,6 +16,8 @@ export interface ListChildrenRequest {
    * submissions: one has `succeeded` once its run is accepted, and has `failed` if it was refused. Default: false.
    */
   readonly submitted?: boolean | undefined;
+  /** Lists the runs that an event has cancelled, in place of its children. `statuses` does not apply. Default: false. */
+  readonly cancelled?: boolean | undefined;
   /** Default: all. */
   readonly statuses?: readonly ChildOutcome[] | undefined;
   /** The `next` cursor of the previous page. */

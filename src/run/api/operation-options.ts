@@ -52,7 +52,7 @@ type Attributed = { readonly subject?: string };
 // biome-ignore format: as above.
 export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   submit: optionsOf<Runs.SubmitRequest & Attributed>({
-    ...newRun, input: true, checkpointId: true, startAt: true, delayMs: true, encoded: true, subject: internal,
+    ...newRun, input: true, checkpointId: true, startAt: true, delayMs: true, encoded: true, subject: internal, hasGeneratedId: internal,
   }),
   resume: optionsOf<Runs.ResumeRequest & Attributed>({ ...newRun, answer: true, encoded: true, isEndUser: internal, subject: internal }),
   updateState: optionsOf<Runs.UpdateStateRequest>({ ...newRun, values: true, asNode: true, checkpointId: true }),
@@ -69,7 +69,7 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   retryFrom: retry,
   previewRetry: retry,
   previewRepair: optionsOf<RepairOptions>(repair),
-  repair: optionsOf<ConfirmedRepairOptions>({ ...repair, confirm: true }),
+  repair: optionsOf<ConfirmedRepairOptions>({ ...repair, confirm: true, successors: true }),
   move: optionsOf<Runs.MoveOptions>({ version: true }),
   releasePermit: {},
   getState: optionsOf<Runs.StateRequest>({ threadId: true, checkpointId: true, ns: true }),
@@ -111,7 +111,7 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   getModelCall: optionsOf<ModelCallRequest>({ runId: true, callId: true, ...reader }),
   listTasks: optionsOf<ListTasksRequest>({ runId: true, waits: true, latest: true, search: true, ...paging, ...reader }),
   getLog: optionsOf<GetLogRequest>({ runId: true, after: true, follow: true, ...reader }),
-  listChildren: optionsOf<ListChildrenRequest>({ runId: true, submitted: true, statuses: true, ...paging, ...reader }),
+  listChildren: optionsOf<ListChildrenRequest>({ runId: true, submitted: true, cancelled: true, statuses: true, ...paging, ...reader }),
   listGraphs: {},
   getPermissions: {},
 };
@@ -131,7 +131,7 @@ export const reusedResponses: readonly ReusedResponse[] = [
       runId: true, threadId: true, graph: true, status: true, attempt: true, active: true, cancelRequested: true, createdAtMs: true,
       endedAtMs: true, caller: true, user: true, metadata: true, correlationId: true, workerId: true, checkpointId: true, error: true,
       history: true, waiting: true, rejection: true, superseded: true, notice: true, after: true, isAnswerPending: true, parentRunId: true,
-      answer: true, unhandledSignals: true, replacedBy: true, resumeKey: true, repairResult: true,
+      submittedBy: true, tenant: true, answer: true, unhandledSignals: true, replacedBy: true, resumeKey: true, repairResult: true,
     } satisfies OptionNames<Runs.RunView>,
   },
   {

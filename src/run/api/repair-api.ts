@@ -1,6 +1,7 @@
 /** The options and the preview of a repair. A repair does not require choosing a task, so it can be applied to many runs at once. */
 import { checkNames, invalid } from "../../errors.ts";
 import { checkBoolean, checkObject, checkOneOf } from "../request/field-validators.ts";
+import { checkSuccessorFilter, type SuccessorFilter } from "./successor-filter.ts";
 
 export interface RepairOptions {
   /**
@@ -24,6 +25,11 @@ export interface RepairOptions {
 export interface ConfirmedRepairOptions extends RepairOptions {
   /** The `confirm` of a preview with the same options. */
   readonly confirm: string;
+  /**
+   * With `cancel`, for a run that has ended or been cancelled: cancels its descendants that match this filter, including those that are
+   * submitted later. `confirm` may then be empty. `applyRepairs` makes this call after a cancellation by filter.
+   */
+  readonly successors?: SuccessorFilter | undefined;
 }
 
 /** What a repair would do to one run. */
@@ -52,12 +58,23 @@ export type RepairResult = "applied" | "repeated" | "outdated";
 /** Throws `InvalidArgument`, also for an unknown option. */
 export function checkRepairOptions(options: RepairOptions & Partial<ConfirmedRepairOptions>): void {
   checkObject("options", options);
-  checkNames("", options, { action: true, afterCleanup: true, siblings: true, repeatUnknown: true, confirm: true });
+  checkNames("", options, {
+    action: true,
+    afterCleanup: true,
+    siblings: true,
+    repeatUnknown: true,
+    confirm: true,
+    successors: true,
+  });
   const { action, afterCleanup = false, siblings, repeatUnknown = false, confirm } = options;
   checkOneOf("action", action ?? "", ["retry", "restart", "cancel"]);
   checkBoolean("afterCleanup", afterCleanup);
   checkBoolean("repeatUnknown", repeatUnknown);
   checkOneOf("siblings", siblings, ["keep", "rerun"]);
+  if (options.successors !== undefined) {
+    if (action !== "cancel") throw invalid("successors", 'requires the action "cancel"');
+    checkSuccessorFilter(options.successors);
+  }
   if (confirm !== undefined && typeof confirm !== "string")
     throw invalid("confirm", "must be the confirm value of a preview");
 }

@@ -2,6 +2,7 @@
 import { type ErrorValue, errorCodes } from "../../errors.ts";
 import type { ConfirmedRepairOptions, RepairOptions, RepairPreview, RepairResult } from "./repair-api.ts";
 import type { RunView } from "./run-response-types.ts";
+import type { SuccessorFilter } from "./successor-filter.ts";
 
 /** What the planner reads of a run. */
 export interface RepairSubject extends Pick<RunView, "runId" | "status" | "createdAtMs" | "parentRunId"> {
@@ -26,6 +27,8 @@ export interface RepairPlanOptions extends RepairOptions {
 export interface RepairPlan<Run = RunView> {
   readonly options: RepairOptions;
   readonly runs: readonly PlannedRepair<Run>[];
+  /** Set for a cancellation by filter, which also cancels the matching descendants of its runs, and of those that ended during the search. */
+  readonly successors?: { readonly filter: SuccessorFilter; readonly endedRunIds: readonly string[] } | undefined;
 }
 
 export interface PlannedRepair<Run = RunView> extends RepairPreview {
@@ -92,15 +95,15 @@ export async function planRepairs<Run extends RepairSubject>(
 }
 
 /** Applies a plan to its runs that are not skipped. A refusal holds back only the later runs of the same key. */
-export function applyRepairPlan<Run extends RepairSubject>(
+export async function applyRepairPlan<Run extends RepairSubject>(
   client: RepairClient<Run>,
-  { options, runs }: RepairPlan<Run>,
+  { options, runs, successors }: RepairPlan<Run>,
   progress: RepairProgress,
 ): Promise<RepairOutcome[]> {
   const selected = runs.filter(({ skipped }) => !skipped);
   const stages = options.action === "cancel" ? orderCancellations(selected) : [groupByKey(selected)];
   const blockedLines = new Set<string>();
-  return mapLanes(stages, progress, async ({ runId, confirm, order }): Promise<RepairOutcome> => {
+  const outcomes = await mapLanes(stages, progress, async ({ runId, confirm, order }): Promise<RepairOutcome> => {
     if (order && blockedLines.has(order.line)) return { runId, result: "refused", error: heldBackError };
     try {
       return { runId, result: await client.repair(runId, { ...options, confirm }) };
@@ -111,6 +114,15 @@ export function applyRepairPlan<Run extends RepairSubject>(
       return { runId, result: "refused", error };
     }
   });
+  if (!successors) return outcomes;
+  // This is a pass of its own, so that a run which descends from another of the plan is reported as cancelled by its own call.
+  const stopped = runs.filter(({ skipped }) => !skipped || skipped.reason === "ended").map(({ runId }) => runId);
+  const lanes = [...stopped, ...successors.endedRunIds].map((runId) => [runId]);
+  const request = { action: "cancel", confirm: "", successors: successors.filter } as const;
+  await mapLanes([lanes], { signal: progress.signal }, (runId) =>
+    client.repair(runId, request).catch(client.toRefusal),
+  );
+  return outcomes;
 }
 
 export function skipRepair(reason: string, message: string): RepairPreview {

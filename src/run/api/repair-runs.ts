@@ -1,5 +1,6 @@
 /** Repairs all runs that match a search. Each run is a separate API call, so permissions, tenants and residency apply as usual. */
 import { AgentmaticError, checkNames, type ErrorCode, errorValue, invalid, type OptionNames } from "../../errors.ts";
+import { systemPorts } from "../../ports.ts";
 import { checkBoolean, checkObject, isObject } from "../request/field-validators.ts";
 import { withMiddleware } from "./middleware.ts";
 import { checkRepairOptions } from "./repair-api.ts";
@@ -13,6 +14,7 @@ import {
   type RepairProgress,
 } from "./repair-planner.ts";
 import type { RunsApi, RunView } from "./runs-api.ts";
+import { toSuccessorFilter } from "./successor-filter.ts";
 import type { SearchRunsRequest } from "./thread-search-and-store-api.ts";
 
 export interface RepairRequest extends RepairPlanOptions {
@@ -28,6 +30,8 @@ export interface RepairRequest extends RepairPlanOptions {
 }
 
 const pageSize = 200;
+/** The store's clock may be behind this process's by this much. */
+const clockMarginMs = 2_000;
 const fatalCodes: readonly ErrorCode[] = [
   "Unavailable",
   "DeadlineExceeded",
@@ -81,15 +85,34 @@ export async function previewRepairs(
   const usual =
     options.action === "cancel" ? (["queued", "running", "interrupted"] as const) : (["failed", "dead"] as const);
   const { errorCodes, statuses = where.errorGroup === undefined ? usual : undefined, ...filters } = where;
+  const endedSinceMs = Math.floor(systemPorts.clock.wallMs()) - clockMarginMs;
+  const found = (await searchAll(api, { ...filters, statuses }, progress)).filter(
+    (run) => !errorCodes || errorCodes.some((code) => code === run.error?.code),
+  );
+  const filter = options.action === "cancel" && !errorCodes && toSuccessorFilter({ ...filters, statuses });
+  // A search omits a run that ends meanwhile, and may be too early for its successor. A large store without an index refuses this one.
+  const ended = filter
+    ? await searchAll(api, { ...filters, endedSinceMs }, progress).catch((thrown: unknown) =>
+        AgentmaticError.is(thrown, "FailedPrecondition") ? [] : Promise.reject(thrown),
+      )
+    : [];
+  const plan = await planRepairs(toRepairClient(runs, progress), found.reverse(), options, progress);
+  return filter ? { ...plan, successors: { filter, endedRunIds: ended.map(({ runId }) => runId) } } : plan;
+}
+
+async function searchAll(
+  api: Required<RunsApi>,
+  search: SearchRunsRequest,
+  { signal }: RepairProgress,
+): Promise<RunView[]> {
   const found = new Map<string, RunView>();
   let after: string | undefined;
   do {
-    const page = await api.searchRuns({ ...filters, statuses, after, limit: pageSize }, progress.signal);
-    for (const run of page.runs)
-      if (!errorCodes || errorCodes.some((code) => code === run.error?.code)) found.set(run.runId, run);
+    const page = await api.searchRuns({ ...search, after, limit: pageSize }, signal);
+    for (const run of page.runs) found.set(run.runId, run);
     after = page.next;
   } while (after !== undefined);
-  return await planRepairs(toRepairClient(runs, progress), [...found.values()].reverse(), options, progress);
+  return [...found.values()];
 }
 
 /**

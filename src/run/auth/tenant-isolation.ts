@@ -191,6 +191,7 @@ export class TenantNamespace {
     runId: this.toTenantId(view.runId),
     ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
     ...(view.replacedBy === undefined ? {} : { replacedBy: this.toTenantId(view.replacedBy) }),
+    ...(view.submittedBy === undefined ? {} : { submittedBy: this.toTenantId(view.submittedBy) }),
     threadId: this.toTenantId(view.threadId),
     ...(view.waiting && { waiting: this.#withOwnBlockers(view.waiting) }),
   });

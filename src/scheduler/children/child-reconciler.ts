@@ -1,12 +1,16 @@
 /** Brings the runs of one parent's children in line with its log, and the log in line with the runs. Every step may be repeated. */
 
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
+import { startsCancelled } from "../../run/cancellation-terms.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
+import { zoneOf } from "../../run/ids.ts";
+import { tenantOf } from "../../run/owner.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 import { isTerminal, keyOf, type ResidencyRule, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
+import { cancelWorkflowRuns } from "../../storage/cancellation/cancel-workflow-runs.ts";
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
 import { mayRollBack } from "../../storage/checkpoint/read/may-roll-back.ts";
@@ -19,7 +23,7 @@ import { findWithdrawal, isForLostCall } from "../../storage/waits/children/late
 import { checkParentCanFollow } from "../../storage/waits/children/restricted-results.ts";
 import { executeCommand, resendLostSignals } from "./child-commands.ts";
 import { buildEndEntry, buildFailureEntry, buildQuestionEntries } from "./child-outcomes.ts";
-import { buildChildRequest, buildSubmissionRequest, readExtras } from "./child-run-request.ts";
+import { buildChildRequest, buildSubmissionRequest, readCancellations, readExtras } from "./child-run-request.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
 
 export interface EndedRun {
@@ -34,6 +38,8 @@ const maxAdmissionsPerPass = 256;
 /** How long a child is tried while no connected worker could take it, as happens during a deploy. */
 const placementGraceMs = 10_000;
 const readmissionGraceMs = 1_000;
+/** Limits the output of an event that has cancelled a large backlog. */
+const maxListedCancellations = 1_000;
 
 export class ChildReconciler {
   readonly #host: ChildHost;
@@ -246,13 +252,15 @@ export class ChildReconciler {
       this.#inFlight.delete(childId);
       const error = AgentmaticError.from(thrown);
       if (error.code === "ResourceExhausted" && error.retryAfterMs !== undefined) return this.#block();
-      if (this.#isTemporary(child, error)) throw error;
+      const isIdTaken = error.code === "AlreadyExists" && (await readExtras(this.#log, child)).submission?.runId;
+      if (!isIdTaken && this.#isTemporary(child, error)) throw error;
       await this.#fail(child, error);
     }
     return true;
   }
 
   async #start(child: Child, failed: RunRecord | undefined): Promise<void> {
+    if (child.start.isCancellation) return await this.#cancelRuns(child);
     const request = await this.#buildRequest(child, await this.#resolveGraph(child), failed);
     const { submissionId, detached } = child.start;
     const residency = !submissionId && !detached && (await readExtras(this.#log, child)).residency;
@@ -282,7 +290,7 @@ export class ChildReconciler {
       : await buildChildRequest(host, log, child, graph, failed);
     this.#parentRule ??= new ThreadRuleStore(host.saver, host.ports.ids).get(log.parent.threadId);
     const within = [request.within ?? [], (await this.#parentRule) ?? []].flat();
-    return { ...request, within };
+    return { ...request, within, cancellations: await readCancellations(host, log, child) };
   }
 
   async #logAdmission(child: Child, admit: () => Promise<unknown>): Promise<void> {
@@ -294,9 +302,26 @@ export class ChildReconciler {
   /** A crash between the two steps repeats the admission, which then finds its run. */
   async #submit(child: Child, request: BoundRequest): Promise<void> {
     const accepted = await this.#host.start(request);
-    const runId = typeof accepted === "string" ? accepted : request.runId;
+    const runId = typeof accepted === "string" ? accepted : request.runId!;
+    // A worker would cancel the run too, but only once its turn has come.
+    const run = request.cancellations && (await this.#host.saver.getRun(runId, { omitInput: true }));
+    if (run && startsCancelled(run)) await this.#host.cancel(run);
+    await this.#succeed(child, runId);
+  }
+
+  /** Applies a workflow's `cancelOn` for the event that is the parent. */
+  async #cancelRuns(child: Child): Promise<void> {
+    const { cancellation } = await readExtras(this.#log, child);
+    const event = (await this.#host.saver.getRun(this.#log.parent.runId, { omitInput: true }))?.spec;
+    if (!event) throw new AgentmaticError("Cancelled", "the event's run has been deleted");
+    const scope = { zone: zoneOf(event.threadId), tenant: tenantOf(event), preview: event.originPreview };
+    const cancelled = await cancelWorkflowRuns(this.#host, { ...cancellation!, ...scope, event });
+    await this.#succeed(child, cancelled.slice(0, maxListedCancellations));
+  }
+
+  async #succeed(child: Child, output: unknown): Promise<void> {
     this.#inFlight.delete(this.#log.idOf(child));
-    const result = await this.#log.writePayload(stringifyTagged({ __end__: runId }, "output"));
+    const result = await this.#log.writePayload(stringifyTagged({ __end__: output }, "output"));
     this.#add({ type: "end", ...currentTry(child), status: "succeeded", result });
   }
 
@@ -349,6 +374,7 @@ export class ChildReconciler {
   }
 
   #capacityFor(child: Child): number {
+    if (child.start.isCancellation) return Number.POSITIVE_INFINITY;
     const key = this.#queueKeyOf(child);
     return this.#host.capacity(key, this.#inFlight.count(key, child.start.graph));
   }

@@ -1,8 +1,9 @@
 /** Builds the request that admits, retries or answers a child, with everything that it inherits. */
 
 import { AgentmaticError } from "../../errors.ts";
+import type { CancellationTerms } from "../../run/cancellation-terms.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
-import { tenantOf } from "../../run/owner.ts";
+import { describeSubmitter, tenantOf } from "../../run/owner.ts";
 import { pickParentOptions } from "../../run/request/child-options.ts";
 import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../run/request/run-options.ts";
 import { allowsRegion, formatRegions } from "../../run/residency/rule.ts";
@@ -67,10 +68,11 @@ export async function buildSubmissionRequest(
 ): Promise<BoundRequest> {
   const { submissionId, origin, input, trace } = child.start;
   const { correlationId, residency, originPreview } = log.state.origins.get(origin)!;
-  const { submission, metadata } = await readExtras(log, child);
-  const { owner, start, ...route } = submission!;
+  const { submission, metadata, context } = await readExtras(log, child);
+  const { owner, start, runId: chosenId, ...route } = submission!;
   const tenant = tenantOf(owner);
-  const runId = zoned(zoneOf(log.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
+  const runId = chosenId ?? zoned(zoneOf(log.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
+  const settings = { ...(start && { start }), ...(context && Object.keys(context).length > 0 && { context }) };
   return {
     runId,
     threadId: runId,
@@ -84,9 +86,25 @@ export async function buildSubmissionRequest(
     originPreview,
     context: { ...owner, correlationId, ...(trace && { trace }) },
     within: residency ? [residency] : [],
-    ...(start && { settings: encodeValue({ start }) }),
+    ...(chosenId && { submitter: describeSubmitter(owner, start) }),
+    ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
     ...(metadata && { metadata }),
   };
+}
+
+/** Returns the cancellations that have reached the parent or its ancestors, unless the parent has been retried since. */
+export async function readCancellations(
+  { saver }: ChildHost,
+  { state, parent }: ChildLog,
+  { start }: Child,
+): Promise<CancellationTerms[] | undefined> {
+  const { cancellations: inherited = [] } = state.origins.get(start.origin)!;
+  const all = [...inherited.map((terms) => ({ terms, retries: 0 })), ...state.cancellations.values()];
+  if (all.length === 0) return undefined;
+  const run = await saver.getRun(parent.runId, { omitInput: true });
+  const count = (run && noteOf(run.state).reopened?.count) ?? 0;
+  const current = new Map(all.flatMap(({ terms, retries }) => (retries === count ? [[terms.join(), terms]] : [])));
+  return current.size > 0 ? [...current.values()] : undefined;
 }
 
 /** Returns the options of an answer that brings a new context and new limits from the parent. */

@@ -29,6 +29,7 @@ import type {
   TypedStreamConfig,
 } from "../state-graph/results/stream-chunk-types.ts";
 import { buildEntrypointPlan, type EntrypointFunction, type FunctionalOptions } from "./entrypoint-plan.ts";
+import type { ListenerInput, ListenerOptions } from "./event-options.ts";
 import { buildJobPlan, type JobOptions } from "./job-options.ts";
 import type { IsUntyped, RunOf, SchemaInput, SchemaOutput, SignalSchemas, TypedWorkflowRun } from "./typed-workflow.ts";
 
@@ -124,7 +125,8 @@ export interface TypedWorkflow<Input, Output, Signals = SignalSchemas, Progress 
 /** What a workflow with a `key` has besides. */
 export interface KeyedWorkflow {
   /**
-   * Cancels the unfinished runs of a key, and resolves with their IDs, oldest first. Inside a run, `tenant` defaults to that run's.
+   * Cancels the unfinished runs of a key and the successors that they submit, and resolves with their IDs, oldest first.
+   * Inside a run, `tenant` defaults to that run's.
    *
    * @example
    * ```ts
@@ -150,13 +152,21 @@ export interface Entrypoint {
     Signals extends SignalSchemas = SignalSchemas,
     Progress extends StandardSchema = StandardSchema,
     Key extends string = never,
+    Start = never,
+    Starts extends readonly unknown[] = [],
+    Cancel = never,
+    Cancels extends readonly unknown[] = [],
   >(
-    nameOrOptions: string | (EntrypointOptions & JobOptions<NoInfer<Input>, Schema, Signals, Progress, Key>),
+    nameOrOptions:
+      | string
+      | (EntrypointOptions &
+          JobOptions<NoInfer<ListenerInput<Start, Starts, Input>>, Schema, Signals, Progress, Key> &
+          ListenerOptions<Start, Starts, Cancel, Cancels>),
     run: (
-      input: SchemaOutput<Schema, Input>,
+      input: SchemaOutput<Schema, ListenerInput<Start, Starts, Input>>,
       context: NodeRunContext & ProgressContext & PatchContext & LogContext,
     ) => Returned | Promise<Returned>,
-  ): WorkflowOf<SchemaInput<Schema, Input>, ValueOf<Returned>, Signals, Progress, Key>;
+  ): WorkflowOf<SchemaInput<Schema, ListenerInput<Start, Starts, Input>>, ValueOf<Returned>, Signals, Progress, Key>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */
   final<Value = undefined, Save = undefined>(result: { value?: Value; save?: Save }): EntrypointFinal<Value, Save>;
 }

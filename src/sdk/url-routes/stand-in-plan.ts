@@ -3,6 +3,7 @@
 import { nodeIdentifiers, type Plan, type PlanNode, START } from "../../engine/graph/execution-plan.ts";
 import type { Channel } from "../../engine/graph/state/channels.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { runIdBypassError } from "../../run/declared-run-id.ts";
 import { baseVersion } from "../../run/versions/graph-version.ts";
 import { type CatalogEntry, defaultEntry, type GraphCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { buildStandInPlan as buildAgentPlan } from "../agent/connect-agent.ts";
@@ -29,7 +30,12 @@ export function buildStandInPlan(name: string, catalog: GraphCatalog, version: s
     .plan({ name, version: baseVersion(entry.version) });
   const { residency, outline } = entry;
   const plan = buildPlanAt("", emptyPlan, entry, catalog);
-  return { ...plan, ...(outline && !plan.functional && { input: outline.inputs }), ...(residency && { residency }) };
+  return {
+    ...plan,
+    ...(outline && !plan.functional && { input: outline.inputs }),
+    ...(residency && { residency }),
+    ...(entry.hasRunId && { runId: () => Promise.reject(runIdBypassError(name)) }),
+  };
 }
 
 /** Has the nodes and channels of every version, so that it can read the threads of each. */

@@ -12,7 +12,7 @@ const item = ["namespace", "key", "tenant", "user", "zone"];
 export const routeParameters: Readonly<Record<string, readonly string[]>> = {
   "POST /runs": stream,
   "GET /runs": ["status", "thread", "graph", "caller", "user", "tenant", "after", "limit"],
-  "GET /runs/:id/children": ["submitted", "status", "after", "limit"],
+  "GET /runs/:id/children": ["submitted", "cancelled", "status", "after", "limit"],
   "GET /runs/:id/logs": ["after", "follow"],
   "GET /runs/:id/result": ["output", "on_disconnect"],
   "GET /runs/:id/events": [...stream, "after"],

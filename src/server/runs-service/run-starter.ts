@@ -26,6 +26,7 @@ import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.t
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import { continuesWork } from "../../storage/waits/resumes/read-resume.ts";
 import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
+import { checkNeedsNoRunId } from "./with-declared-run-id.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
@@ -67,7 +68,7 @@ export class RunStarter {
 
   /** Validates a request, chooses its graph version and accepts it. */
   async start(
-    options: NewRunOptions & Partial<Pick<SubmitRequest, "graph" | "encoded">>,
+    options: NewRunOptions & Partial<Pick<SubmitRequest, "graph" | "encoded" | "hasGeneratedId">>,
     previousRun: RunRecord | undefined,
     runFields: Pick<
       BoundRequest,
@@ -99,6 +100,7 @@ export class RunStarter {
       version === undefined
         ? await rejections.watch(resolveGraphVersion(this.#coordinator, name, runFields.threadId, last))
         : { name, version };
+    if (options.hasGeneratedId) await checkNeedsNoRunId(this.#coordinator, graph, runFields.threadId);
     const { context, whenBusy, webhook, events = [] } = options;
     if (webhook !== undefined) this.#requireWebhooks().checkUrl(webhook);
     checkKinds("events", events);

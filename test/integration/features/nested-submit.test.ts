@@ -136,7 +136,7 @@ describe("ctx.submit", () => {
       const calls = [
         ctx.submit(unlisted, 0),
         ctx.submit(strict, 1 as never, { id: "input" }),
-        ctx.submit(strict, "", { id: "option", runId: "r" } as never),
+        ctx.submit(strict, "", { id: "option", threadId: "t" } as never),
       ];
       return Promise.all(calls.map((call) => call.catch((error) => error.code)));
     });

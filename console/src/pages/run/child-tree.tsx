@@ -18,18 +18,32 @@ const limit = 25;
 const columns = ["Graph", "Status", "Run", "Worker", "Region", "Details"];
 const indentPx = 20;
 
-/** The run's children, and the runs that it has started with `ctx.submit`. */
+const relations = {
+  children: {
+    title: "Child runs",
+    note: "The run's tokens and cost include these runs. Each child's page has its steps.",
+  },
+  submitted: {
+    title: "Submitted runs",
+    note: "These runs are independent. Cancelling this run does not stop them, and its cost does not include them.",
+  },
+  cancelled: { title: "Cancelled runs", note: "The workflows of these runs name this event in cancelOn." },
+};
+type Relation = keyof typeof relations;
+
+/** The run's children, the runs that it has started with `ctx.submit`, and those that it has cancelled as an event. */
 export function ChildTree({ run }: { run: Run }): ReactNode {
   return (
     <>
-      <RunTree run={run} submitted={false} />
-      <RunTree run={run} submitted />
+      <RunTree run={run} relation="children" />
+      <RunTree run={run} relation="submitted" />
+      <RunTree run={run} relation="cancelled" />
     </>
   );
 }
 
-function RunTree({ run, submitted }: { run: Run; submitted: boolean }): ReactNode {
-  const level = useLevel(run.runId, run.status === RunStatus.SUCCEEDED, submitted);
+function RunTree({ run, relation }: { run: Run; relation: Relation }): ReactNode {
+  const level = useLevel(run.runId, run.status === RunStatus.SUCCEEDED, relation);
   const { data, error } = level.query;
   // The timeline already reports a denied request.
   const isExpected = hasCode(error, Code.PermissionDenied);
@@ -37,29 +51,32 @@ function RunTree({ run, submitted }: { run: Run; submitted: boolean }): ReactNod
   if (!data?.counts?.total) return null;
   return (
     <Card
-      title={submitted ? "Submitted runs" : "Child runs"}
-      note={submitted ? data.counts.total.toLocaleString() : <Progress {...data.counts} />}
-      actions={submitted ? <PageButtons {...level} /> : <LevelControls {...level} />}
+      title={relations[relation].title}
+      note={level.isIndependent ? data.counts.total.toLocaleString() : <Progress {...data.counts} />}
+      actions={level.isIndependent ? <PageButtons {...level} /> : <LevelControls {...level} />}
     >
       <div className="tree">
         <Table columns={columns}>
           <LevelRows level={level} depth={0} />
         </Table>
       </div>
-      <small className="muted tree-note">
-        {submitted
-          ? "These runs are independent. Cancelling this run does not stop them, and its cost does not include them."
-          : "The run's tokens and cost include these runs. Each child's page has its steps."}
-      </small>
+      <small className="muted tree-note">{relations[relation].note}</small>
     </Card>
   );
 }
 
 type Level = ReturnType<typeof useLevel>;
 
-function useLevel(runId: string, hasSucceeded: boolean, submitted = false) {
+function useLevel(runId: string, hasSucceeded: boolean, relation: Relation = "children") {
   const [view, setView] = useState({ status: "", cursors: [] as readonly string[] });
-  const request = { runId, submitted, statuses: view.status ? [view.status] : [], after: view.cursors.at(-1), limit };
+  const request = {
+    runId,
+    submitted: relation === "submitted",
+    cancelled: relation === "cancelled",
+    statuses: view.status ? [view.status] : [],
+    after: view.cursors.at(-1),
+    limit,
+  };
   const query = useQuery({
     queryKey: ["children", request, hasSucceeded],
     queryFn: ({ signal }) => client.listChildren(request, { signal }),
@@ -68,19 +85,19 @@ function useLevel(runId: string, hasSucceeded: boolean, submitted = false) {
     refetchInterval: ({ state: { data } }) =>
       !(hasSucceeded && data?.counts?.unfinished === 0 && !data.children.some(mayChange)) && refreshMs,
   });
-  return { query, view, setView, submitted };
+  return { query, view, setView, isIndependent: relation !== "children" };
 }
 
 function mayChange({ run }: ChildRun): boolean {
   return run !== undefined && (isUnfinished(run) || run.status === RunStatus.INTERRUPTED);
 }
 
-function LevelRows({ level: { query, submitted }, depth }: { level: Level; depth: number }): ReactNode {
+function LevelRows({ level: { query, isIndependent }, depth }: { level: Level; depth: number }): ReactNode {
   const { data, error } = query;
   if (!error && data?.children.length)
     return data.children.map((child, index) => (
       // biome-ignore lint/suspicious/noArrayIndexKey: A refused submission has no ID, and several may have joined one run.
-      <ChildRow key={`${index} ${child.runId}`} child={child} depth={depth} submitted={submitted} />
+      <ChildRow key={`${index} ${child.runId}`} child={child} depth={depth} isIndependent={isIndependent} />
     ));
   return (
     <tr>
@@ -91,7 +108,15 @@ function LevelRows({ level: { query, submitted }, depth }: { level: Level; depth
   );
 }
 
-function ChildRow({ child, depth, submitted }: { child: ChildRun; depth: number; submitted: boolean }): ReactNode {
+function ChildRow({
+  child,
+  depth,
+  isIndependent,
+}: {
+  child: ChildRun;
+  depth: number;
+  isIndependent: boolean;
+}): ReactNode {
   const { runId, graph, status, run, childCount, detached, workerName = "", region, problem } = child;
   const [isOpen, setOpen] = useState(false);
   return (
@@ -118,7 +143,7 @@ function ChildRow({ child, depth, submitted }: { child: ChildRun; depth: number;
         <td>{run?.workerId ? workerLabel({ workerName, workerId: run.workerId }) : "–"}</td>
         <td>{region || "–"}</td>
         <td className="fill muted" title={problem}>
-          {detached && !submitted && <span className="tag">detached</span>}
+          {detached && !isIndependent && <span className="tag">detached</span>}
           {run ? <RunDetails run={run} /> : problem}
         </td>
       </tr>

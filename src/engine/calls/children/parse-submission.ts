@@ -1,6 +1,9 @@
 /** Validates the arguments of `ctx.submit`. The child log carries the request, so that replays and crashes start one run. */
 
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { deriveDeclaredRunId } from "../../../run/declared-run-id.ts";
+import { checkChosenRunId } from "../../../run/former-records.ts";
+import { checkId, zoned, zoneOf } from "../../../run/ids.ts";
 import { checkOwner, ownerOf, tenantOf } from "../../../run/owner.ts";
 import { checkObject, checkOneOf } from "../../../run/request/field-validators.ts";
 import { parseStartTime } from "../../../run/request/start-time.ts";
@@ -8,7 +11,8 @@ import { ambientRun } from "../../../run/residency/ambient-run.ts";
 import { inheritOwner } from "../../../run/residency/inherit-owner.ts";
 import { type KeyRoute, keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
-import type { Submission } from "../../../storage/waits/children/child-log-entries.ts";
+import type { Submission, WorkflowSelection } from "../../../storage/waits/children/child-log-entries.ts";
+import { omitIdentity } from "../../../storage/waits/resumes/inherit-context.ts";
 import { START } from "../../graph/execution-plan.ts";
 import type { NestedSubmitOptions } from "../../graph/nodes/child-runs.ts";
 import { parseWithSchema } from "../../graph/standard-schema.ts";
@@ -17,6 +21,8 @@ import { type ChildCall, parseChildCall } from "./child-call-arguments.ts";
 
 const optionNames: OptionNames<NestedSubmitOptions> = {
   id: true,
+  runId: true,
+  context: true,
   user: true,
   tenant: true,
   metadata: true,
@@ -33,10 +39,11 @@ export async function parseSubmission(
   checkObject("options", options);
   checkNames("", options as NestedSubmitOptions, optionNames);
   if (typeof graph === "string") throw invalid("graph", "must be the workflow itself, not its name");
-  const { id, user, tenant, metadata, whenBusy, ...times } = options as NestedSubmitOptions;
+  const { id, runId: ownId, context, user, tenant, metadata, whenBusy, ...times } = options as NestedSubmitOptions;
   const childOptions = { detached: true, ...(id !== undefined && { id }), ...(metadata && { metadata }) };
   const call = parseChildCall(scope, graph, input, childOptions);
   const { key, channels } = call.plan!;
+  if (context !== undefined) checkObject("context", context);
   checkOneOf("whenBusy", whenBusy, keyStrategies);
   if (whenBusy && !key) throw invalid("whenBusy", `needs a key, which workflow "${call.plan!.name}" does not have`);
   const stated = { user: user ?? undefined, tenant };
@@ -48,11 +55,37 @@ export async function parseSubmission(
   const { delayMs = times.delayMs, ...route }: Partial<KeyRoute> = key
     ? await routeByKey(key, input, owner, { ...times, whenBusy, runId: scope.runId })
     : {};
-  const submission: Submission = { owner, ...route, start: parseStartTime({ ...times, delayMs }) };
+  const zone = zoneOf(scope.threadId);
+  const runId =
+    ownId === undefined
+      ? await deriveDeclaredRunId(call.plan!, input, { owner, zone, preview: scope.originPreview })
+      : parseRunId(ownId, zone);
+  const submission: Submission = {
+    owner,
+    ...(runId && { runId }),
+    ...route,
+    start: parseStartTime({ ...times, delayMs }),
+  };
   return {
     ...call,
     isSubmission: true,
     keyAddress: route.threadId,
-    extras: stringifyTagged({ metadata, submission }, "options"),
+    extras: stringifyTagged({ metadata, submission, ...(context && { context: omitIdentity(context) }) }, "options"),
   };
+}
+
+/** An event's cancellation travels like a submission, because only a supervisor's coordinator can cancel runs. */
+export function toCancellationCall(cancellation: WorkflowSelection): ChildCall {
+  const extras = stringifyTagged({ cancellation }, "options");
+  const call = { graph: cancellation.graph, plan: undefined, input: "null", extras, followUp: undefined };
+  return { ...call, isSubmission: true, isCancellation: true, options: { detached: true } };
+}
+
+/** The run stays in its caller's zone, whose prefix the ID may omit. */
+function parseRunId(runId: string, zone: string): string {
+  checkId("runId", runId);
+  checkChosenRunId(runId);
+  if (zoneOf(runId) === "") return zoned(zone, runId);
+  if (zoneOf(runId) !== zone) throw invalid("runId", "must be in its caller's zone; omit the zone's prefix");
+  return runId;
 }

@@ -26,6 +26,7 @@ export interface ToolContext
     | "threadId"
     | "correlationId"
     | "user"
+    | "tenant"
     | "idempotencyUuid"
     | "interrupt"
     | "stream"

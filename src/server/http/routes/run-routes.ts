@@ -97,6 +97,7 @@ export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onErro
   });
   app.post("/runs/:id/repair", async (c) => {
     const options = await readBody<ConfirmedRepairOptions>(c.req.raw, [
+      "successors",
       "action",
       "afterCleanup",
       "siblings",

@@ -40,12 +40,13 @@ export function addSearchRoutes(app: Hono<RunsEnv>): void {
     return c.json(await c.var.runs.getStats(await readBody<RunStatsRequest>(c.req.raw, statsFields)));
   });
   app.get("/runs/:id/children", async (c) => {
-    const { submitted, after, limit } = queryOf(c);
+    const { submitted, cancelled, after, limit } = queryOf(c);
     const statuses = queryValues(c, "status") as ChildOutcome[] | undefined;
     return c.json(
       await c.var.runs.listChildren({
         runId: c.req.param("id"),
         submitted: parseQueryBoolean("submitted", submitted),
+        cancelled: parseQueryBoolean("cancelled", cancelled),
         statuses,
         after,
         limit: parseQueryInteger("limit", limit),

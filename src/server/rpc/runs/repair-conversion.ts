@@ -1,5 +1,5 @@
 /** Converts the options and the preview of a repair. */
-import type { RepairOptions, RepairPreview } from "../../../run/api/repair-api.ts";
+import type { ConfirmedRepairOptions, RepairOptions, RepairPreview } from "../../../run/api/repair-api.ts";
 import type * as wire from "../gen/agentmatic/v1/service_pb.ts";
 
 type WirePreview = Omit<wire.PreviewRepairResponse, "$typeName" | "$unknown">;
@@ -11,6 +11,10 @@ export function repairOptionsToWire({
   repeatUnknown = false,
 }: RepairOptions): Pick<wire.RepairRequest, "action" | "afterCleanup" | "siblings" | "repeatUnknown"> {
   return { action, afterCleanup, siblings: siblings ?? "", repeatUnknown };
+}
+
+export function successorsToWire({ successors }: ConfirmedRepairOptions): Pick<wire.RepairRequest, "successors"> {
+  return successors ? { successors: JSON.parse(JSON.stringify(successors)) } : {};
 }
 
 export function repairOptionsFromWire(message: wire.PreviewRepairRequest | wire.RepairRequest): RepairOptions {

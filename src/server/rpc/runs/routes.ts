@@ -134,8 +134,10 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     getLog: unary(async ({ runId, after, follow }, { signal, runs }) =>
       logToWire(await runs.getLog({ runId, after, follow }, signal)),
     ),
-    listChildren: unary(async ({ runId, submitted, statuses, after, limit }, { runs }) =>
-      childrenToWire(await runs.listChildren({ runId, submitted, statuses: statuses as ChildOutcome[], after, limit })),
+    listChildren: unary(async ({ runId, submitted, cancelled, statuses, after, limit }, { runs }) =>
+      childrenToWire(
+        await runs.listChildren({ runId, submitted, cancelled, statuses: statuses as ChildOutcome[], after, limit }),
+      ),
     ),
     listGraphs: unary(async (_request, { runs }) => ({ graphs: (await runs.listGraphs({})).map(asMessageInit) })),
     getPermissions: unary((_request, { runs }) => runs.getPermissions({})),
@@ -209,7 +211,11 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       repairPreviewToWire(await runs.previewRepair(request.runId, repairOptionsFromWire(request))),
     ),
     repair: unary(async (request, { runs }) => {
-      const run = await runs.repair(request.runId, { ...repairOptionsFromWire(request), confirm: request.confirm });
+      const run = await runs.repair(request.runId, {
+        ...repairOptionsFromWire(request),
+        confirm: request.confirm,
+        successors: request.successors,
+      });
       return { run: runToWire(run), result: run.repairResult ?? "" };
     }),
     resume: unary(async ({ threadId, answer, encoded, graph, options: runOptions }, caller) => {

@@ -11,7 +11,7 @@ import type { TimelineAttempt } from "../../../run/api/timeline-and-graph-api.ts
 import { checkBoolean, checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import { type ListedChild, listChildren } from "../../../storage/waits/children/list-children.ts";
+import { type ListedChild, listCancelledRuns, listChildren } from "../../../storage/waits/children/list-children.ts";
 import type { RunReader } from "../run-reader.ts";
 import { readLastAttempt } from "./read-timeline.ts";
 
@@ -31,15 +31,17 @@ const maxLimit = 200;
 export async function listChildViews(
   options: Options,
   parent: RunSpec,
-  { submitted = false, statuses = [], after, limit = defaultLimit }: ListChildrenRequest,
+  { submitted = false, cancelled = false, statuses = [], after, limit = defaultLimit }: ListChildrenRequest,
 ): Promise<ChildrenPage> {
   const { saver, ports } = options;
   checkCount("limit", limit, 1, maxLimit);
   checkBoolean("submitted", submitted);
+  checkBoolean("cancelled", cancelled);
+  if (submitted && cancelled) throw invalid("cancelled", "cannot be combined with submitted");
   if (!Array.isArray(statuses)) throw invalid("statuses", "must be a list");
   for (const status of statuses) checkOneOf("statuses", status, childOutcomes);
   if (after && !/^\d+$/.test(after)) throw invalid("after", "must be the `next` cursor of an earlier page");
-  const { counts, children, positions, hasMore } = await listChildren(
+  const { counts, children, positions, hasMore } = await (cancelled ? listCancelledRuns : listChildren)(
     saver,
     parent,
     { submitted, statuses, limit, after: after ? Number(after) : undefined },

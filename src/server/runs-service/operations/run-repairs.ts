@@ -24,6 +24,7 @@ import { keyPlaceOf } from "../../../run/run-places.ts";
 import { isEnding, noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { listKeyRuns } from "../../../storage/waits/lines/list-key-runs.ts";
 import type { RetryPlan } from "../../../storage/waits/resumes/retry-run.ts";
+import { cancelSuccessors } from "./cancel-successors.ts";
 
 /** A repeated request is recognized until the run has been retried this many times since. */
 const maxRecognizedRetries = 100;
@@ -68,7 +69,9 @@ export async function repairRun(
   options: ConfirmedRepairOptions,
   actions: RepairActions,
 ): Promise<RepairResult> {
-  const { action } = options;
+  checkRepairOptions(options);
+  const { action, successors } = options;
+  if (successors) return await cancelSuccessors(coordinator, run, successors);
   const previewedCount = findPreviewedCount(run, options);
   const read = async () => (await coordinator.saver.getRun(run.spec.runId, { omitInput: true })) ?? run;
   if (action === "cancel") {
@@ -101,7 +104,6 @@ export async function repairRun(
 
 /** Returns how often the run had been reopened at the preview. Throws unless `confirm` belongs to this run and these options. */
 function findPreviewedCount(run: RunRecord, options: ConfirmedRepairOptions): number {
-  checkRepairOptions(options);
   if (!options.confirm) throw invalid("confirm", "is required. Preview the repair, and pass the preview's confirm");
   const count = countReopenings(run);
   const counts = Array.from({ length: Math.min(count, maxRecognizedRetries) + 1 }, (_, age) => count - age);

@@ -52,7 +52,7 @@ export async function listChildren(
 ): Promise<ListedChildren> {
   const log = await ChildLog.open(saver, { threadId: parent.threadId, runId: parent.runId }, ports);
   if (after >= log.state.children.length) throw invalid("after", "must be the `next` cursor of an earlier page");
-  const all = log.state.children.filter((child) => isSubmission(child) === submitted);
+  const all = log.state.children.filter((child) => isSubmission(child) === submitted && !child.start.isCancellation);
   const counts = { total: all.length, unfinished: 0, succeeded: 0, failed: 0, cancelled: 0 };
   for (const { end } of all) counts[end?.status ?? "unfinished"]++;
   const matching = all
@@ -62,6 +62,33 @@ export async function listChildren(
   const page = matching.slice(0, limit);
   const children = await Promise.all(page.map((child) => describe(saver, log, child, ports)));
   return { counts, children, positions: page.map(({ index }) => index), hasMore: matching.length > limit };
+}
+
+/** Lists the runs that an event's `cancelOn` rules have cancelled. A position is an index in that list. */
+export async function listCancelledRuns(
+  saver: Saver,
+  { threadId, runId }: RunSpec,
+  { after = -1, limit }: ChildrenQuery,
+  ports: Ports,
+): Promise<ListedChildren> {
+  const log = await ChildLog.open(saver, { threadId, runId }, ports);
+  const all: Pick<ListedChild, "runId" | "graph">[] = [];
+  for (const { start, end } of log.state.children) {
+    if (!start.isCancellation || end?.status !== "succeeded") continue;
+    const { __end__: runIds } = await log.readPayload<{ readonly __end__: readonly string[] }>(end.result);
+    all.push(...runIds.map((id) => ({ runId: id, graph: start.graph })));
+  }
+  const page = all.slice(after + 1, after + 1 + limit);
+  const children = page.map(async (fields): Promise<ListedChild> => {
+    const run = await saver.getRun(fields.runId);
+    return { ...fields, detached: true, childCount: 0, status: run?.state.status ?? "accepted", ...(run && { run }) };
+  });
+  return {
+    counts: { total: all.length, unfinished: 0, succeeded: 0, failed: 0, cancelled: all.length },
+    children: await Promise.all(children),
+    positions: page.map((_, index) => after + 1 + index),
+    hasMore: after + 1 + limit < all.length,
+  };
 }
 
 async function describeChild(saver: Saver, log: ChildLog, child: Child, ports: Ports): Promise<ListedChild> {

@@ -1,0 +1,142 @@
+/**
+ * Cancels a selection of runs, together with the selected runs that descend from them (docs/internals/events.md). A listing cannot find those:
+ *
+ * 1. A run logs the submission of its successor.
+ * 2. A caller lists the runs, and cancels that one.
+ * 3. A supervisor admits the successor.
+ *
+ * The cancellation is therefore added to the child log of each run and descendant. Whatever is admitted from that log later inherits it, and
+ * starts cancelled if it is selected. The caller waits for the admissions that were under way, and continues with their runs.
+ */
+
+import { type Ports, sleep } from "../../ports.ts";
+import { type CancellationTerms, isSelected } from "../../run/cancellation-terms.ts";
+import { isEnding, noteOf, type RunRecord } from "../../run/run-record.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { ChildLog } from "../waits/children/child-log.ts";
+import type { Child } from "../waits/children/child-log-state.ts";
+import { isPausedOrHalted } from "../waits/thread-runs/cancel-run.ts";
+
+export interface CancellationHost {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  /** Whether this process may read the thread. */
+  isInRegion(threadId: string): Promise<boolean>;
+  /** Cancels the run at any stage. */
+  cancel(run: RunRecord): Promise<void>;
+}
+
+const runsAtOnce = 16;
+/** A submission that takes longer waits for room in the queue or for another supervisor, and its next try reads the cancellation. */
+const maxAdmissionWaitMs = 20_000;
+const maxPollMs = 250;
+
+export class SuccessorCanceller {
+  /** The IDs of the runs that have been cancelled, with each run before its successors. */
+  readonly cancelled: string[] = [];
+  readonly #host: CancellationHost;
+  readonly #terms: CancellationTerms;
+  readonly #visited: Set<string>;
+
+  /** `sparedId` names a run that is left alone, with all of its descendants. */
+  constructor(host: CancellationHost, terms: CancellationTerms, sparedId?: string) {
+    this.#host = host;
+    this.#terms = terms;
+    this.#visited = new Set(sparedId === undefined ? [] : [sparedId]);
+  }
+
+  /** Cancels those of these runs and their descendants that are selected and unfinished. Every step may be repeated. */
+  async cancel(oldestFirst: readonly RunRecord[]): Promise<void> {
+    for (let runs = this.#takeNew(oldestFirst); runs.length > 0; ) {
+      const cancelled = new Set<RunRecord>();
+      // The waiting runs come first and the newest of them first, so that cancelling one run does not let the next one start.
+      for (const run of runs.toReversed())
+        if (run.state.status === "queued" && (await this.#cancelIfSelected(run))) cancelled.add(run);
+      const successors = await mapInBatches(runs, async (run) => {
+        if (cancelled.has(run)) return await this.#readSuccessors(await this.#markIfStarted(run));
+        // The log is written first. After a crash, a run that is still unfinished is found again.
+        const log = await this.#markLog(run);
+        if (await this.#cancelIfSelected(run)) cancelled.add(run);
+        return await this.#readSuccessors(log);
+      });
+      for (const run of runs) if (cancelled.has(run)) this.cancelled.push(run.spec.runId);
+      runs = this.#takeNew(successors.flat());
+    }
+  }
+
+  #takeNew(runs: readonly RunRecord[]): RunRecord[] {
+    return runs.filter(({ spec }) => !this.#visited.has(spec.runId) && this.#visited.add(spec.runId));
+  }
+
+  async #cancelIfSelected(run: RunRecord): Promise<boolean> {
+    if (!isSelected(run, this.#terms)) return false;
+    if (isEnding(run.state.status) && !(await isPausedOrHalted(this.#host.saver, run))) return false;
+    await this.#host.cancel(run);
+    return true;
+  }
+
+  /** A worker may have claimed a waiting run just before its cancellation. */
+  async #markIfStarted({ spec }: RunRecord): Promise<ChildLog | undefined> {
+    const current = await this.#host.saver.getRun(spec.runId, { omitInput: true });
+    return current?.state.base === undefined ? undefined : await this.#markLog(current);
+  }
+
+  /** Returns the run's log, which has the cancellation if a run may still be admitted from it. */
+  async #markLog(run: RunRecord): Promise<ChildLog | undefined> {
+    const { saver, ports } = this.#host;
+    const { spec, state } = run;
+    if (!(await this.#host.isInRegion(spec.threadId))) {
+      const text = "A run outside this process's region was cancelled, but a run that it is submitting may still start";
+      if (isSelected(run, this.#terms) && state.status === "running")
+        ports.logger.log("warn", text, { runId: spec.runId });
+      return undefined;
+    }
+    const log = await ChildLog.read(saver, spec, ports);
+    // A cancellation does not wait for a write to the log that is in flight.
+    const mayWrite = !isEnding(state.status) || (state.status === "cancelled" && state.base !== undefined);
+    const retries = noteOf(state).reopened?.count ?? 0;
+    const isMarked = log.state.cancellations.get(this.#terms.join())?.retries === retries;
+    if ((mayWrite || log.state.counts.unfinished > 0) && !isMarked && !log.state.isClosed)
+      await log.append([{ type: "cancellation", terms: this.#terms, retries }]);
+    return log;
+  }
+
+  async #readSuccessors(log: ChildLog | undefined): Promise<RunRecord[]> {
+    if (!log) return [];
+    const { clock, timers } = this.#host.ports;
+    const calls = log.state.children.filter(({ start }) => !start.isCancellation);
+    const isAdmitting = () => !log.state.isClosed && calls.some(({ start, end }) => start.submissionId && !end);
+    const untilMs = clock.monotonicMs() + maxAdmissionWaitMs;
+    for (let pollMs = 2; isAdmitting() && clock.monotonicMs() < untilMs; pollMs = Math.min(2 * pollMs, maxPollMs)) {
+      await sleep(timers, pollMs);
+      await log.refresh();
+    }
+    return (await mapInBatches(calls, (call) => this.#readRun(log, call))).filter((run) => run !== undefined);
+  }
+
+  async #readRun(log: ChildLog, child: Child): Promise<RunRecord | undefined> {
+    const { start, end } = child;
+    if (start.submissionId && end?.status !== "succeeded") return undefined;
+    const runId = start.submissionId
+      ? (await log.readPayload<{ readonly __end__: string }>(end!.result)).__end__
+      : log.idOf(child);
+    const run = await this.#host.saver.getRun(runId, { omitInput: true });
+    // A submission may have joined a run that someone else has started.
+    return run && starterOf(run) === log.parent.runId ? run : undefined;
+  }
+}
+
+/** Returns the ID of the run that has submitted this one, or whose child it is. */
+export function starterOf({ spec }: RunRecord): string | undefined {
+  return spec.submittedBy ?? spec.parent?.runId;
+}
+
+export async function mapInBatches<Item, Result>(
+  items: readonly Item[],
+  map: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let start = 0; start < items.length; start += runsAtOnce)
+    results.push(...(await Promise.all(items.slice(start, start + runsAtOnce).map(map))));
+  return results;
+}
