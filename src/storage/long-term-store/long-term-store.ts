@@ -12,6 +12,7 @@ import type { JsonObject } from "../../run/request/json-types.ts";
 import { ambientRun, inDeclaredRegion } from "../../run/residency/ambient-run.ts";
 import { withDeclaredRegion } from "../../run/residency/outbound/langchain-scope.ts";
 import { allowsRegion } from "../../run/residency/rule.ts";
+import { copyData } from "../../util/copy-data.ts";
 import { embeddingTexts } from "./embedding-text.ts";
 
 /** Configures semantic search. */
@@ -112,7 +113,9 @@ export class LongTermStore {
 
   /** Creates or replaces an item. Throws `InvalidArgument` unless the value is a JSON object of at most 5 MB. */
   put(namespace: readonly string[], key: string, value: object, options: StorePutOptions = {}): Promise<void> {
-    return this.#call("put", [namespace, key], () => this.#put(namespace, key, value, options));
+    // The caller may change its object before that is stored.
+    const ownValue = copyData(value);
+    return this.#call("put", [namespace, key], () => this.#put(namespace, key, ownValue, options));
   }
 
   async #put(namespace: readonly string[], key: string, value: object, options: StorePutOptions): Promise<void> {

@@ -153,6 +153,44 @@ test("submissions that share an object each store its value at their call", asyn
   expect(seen.sort()).toEqual([1, 2, 3, 4, 5, 6]);
 });
 
+describe("calls that share an object each use its value at their call", () => {
+  const twice = <T>(call: (shared: { n: number }) => Promise<T>) => {
+    const shared = { n: 0 };
+    return Promise.all([1, 2].map(() => call(Object.assign(shared, { n: shared.n + 1 }))));
+  };
+  const expected = [{ n: 1 }, { n: 2 }];
+
+  test("in a workflow without a store", async () => {
+    const echo = workflow("echo", (input: { n: number }) => input);
+    expect(await twice((shared) => echo.invoke(shared))).toEqual(expected);
+  });
+
+  test("in ctx.store.put", async () => {
+    const flow = workflow("flow", async (_: string, ctx) => {
+      await twice((shared) => ctx.store.put(["notes"], `${shared.n}`, shared));
+      return await twice(async ({ n }) => (await ctx.store.get(["notes"], `${n}`))!.value);
+    });
+    expect(await (await inApp({ flow })).graphs.flow.invoke("", { threadId: "t" })).toEqual(expected);
+  });
+
+  test.each(["handle", "graph", "runs"] as const)("in the signal method of the %s", async (sender) => {
+    const ports = virtualPorts();
+    const flow = workflow("flow", async (_: string, ctx) => [
+      await ctx.waitForSignal("n"),
+      await ctx.waitForSignal("n"),
+    ]);
+    const app = await inApp({ flow }, undefined, ports);
+    const run = await ports.settle(app.graphs.flow.submit("", { threadId: "t" }));
+    const send: Record<typeof sender, (payload: { n: number }) => Promise<unknown>> = {
+      handle: (payload) => run.signal("n", payload),
+      graph: (payload) => app.graphs.flow.signal("t", "n", payload),
+      runs: (payload) => app.runs.signal({ threadId: "t", name: "n", payload }),
+    };
+    await ports.settle(twice(send[sender]));
+    expect(await ports.settle(run.result())).toEqual(expect.arrayContaining(expected));
+  });
+});
+
 describe("a node that submits and then pauses", () => {
   async function submitInNode(listInputs: () => readonly string[], threadIds = ["t"]) {
     const ports = virtualPorts();
