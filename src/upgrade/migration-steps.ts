@@ -4,6 +4,7 @@ import { cleanRunHistories } from "./steps/clean-run-histories.ts";
 import { convertInboxes } from "./steps/convert-inboxes.ts";
 import { convertTimers } from "./steps/convert-timers.ts";
 import { foldChains } from "./steps/fold-chains.ts";
+import { indexLaterKeyRuns } from "./steps/index-later-key-runs.ts";
 import { indexOldDocuments } from "./steps/index-old-documents.ts";
 import { lineUpKeyThreads } from "./steps/line-up-key-threads.ts";
 import { lineUpQuotaHolders } from "./steps/line-up-quota-holders.ts";
@@ -25,4 +26,5 @@ export const migrationSteps: readonly MigrationStep[] = [
   cleanRunHistories,
   lineUpKeyThreads,
   lineUpWaitingRuns,
+  indexLaterKeyRuns,
 ];

@@ -233,6 +233,32 @@ test("the retry of a failed run waits for its key", async () => {
   expect(site.log).toEqual(["begin failed", ...inTurn("new"), "end failed"]);
 });
 
+test.each(["sqlite", "postgres", "redis", "s3"])(
+  "a repair on %s leaves out a failed run that an ended run of release 0.8 has superseded",
+  async (store) => {
+    const site = await createSite(store);
+    const old = await site.start(release08);
+    for (const job of [{ id: "stale", fails: true }, { id: "newer" }, { id: "last", fails: true }]) {
+      const options = {
+        runId: job.id,
+        metadata: { id: job.id },
+        ...(job.id === "newer" && { whenBusy: "interrupt" as const }),
+      };
+      await old.graphs.keyed.submit(job, options);
+      await old.runs.wait(job.id);
+    }
+
+    const { runs, graphs } = await site.upgrade();
+    expect((await runs.previewRepair("stale", { action: "retry" })).skipped?.reason).toBe("replaced");
+    expect((await runs.searchRuns({ metadata: { id: "newer" } })).runs).toMatchObject([{ status: "succeeded" }]);
+    const { confirm } = await runs.previewRepair("last", { action: "restart" });
+    await runs.repair("last", { action: "restart", confirm });
+    await graphs.keyed.run("last").result();
+    expect(site.log.at(-1)).toBe("end last");
+  },
+  120_000,
+);
+
 test("`reject`, `join` and `interrupt` see the runs of the key", async () => {
   const site = await createSite();
   const old = await site.start(release07);

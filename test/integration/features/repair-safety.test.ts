@@ -161,6 +161,27 @@ describe.each(["memory", "sqlite"])("the runs of a key on %s", (kind) => {
     await execute(app.runs, "publish", "next");
     expect(site.written).toEqual(["old", "next"]);
   });
+
+  it("cannot be resumed after a failure while a key that rejects is busy", async () => {
+    const site = createService();
+    const publish = workflow({ name: "publish", key, whenBusy: "reject" }, async (text: string, ctx) => {
+      if (text === "new") await ctx.waitForSignal("go");
+      await site.write(text, ctx);
+    });
+    await using app = await start({ publish }, store);
+    await execute(app.runs, "publish", "old");
+    site.isDown = false;
+    const newer = await app.graphs.publish.submit("new");
+    const resume = () => app.runs.resume({ threadId: "old", runId: "resume" });
+    await expect(resume()).rejects.toEqual(errorWith("ThreadBusy"));
+    await newer.signal("go");
+    await newer.result();
+    expect([(await app.runs.get("old")).status, site.written]).toEqual(["failed", ["new"]]);
+    await resume();
+    await app.runs.wait("old");
+    await execute(app.runs, "publish", "next");
+    expect(site.written).toEqual(["new", "old", "next"]);
+  });
 });
 
 describe("the result of a repair", () => {

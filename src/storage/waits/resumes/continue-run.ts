@@ -55,6 +55,8 @@ export interface AdmissionHost extends ReopeningHost {
   readonly enforcer: ResidencyEnforcer;
   /** Set for a graph without an app, which cannot run children. */
   readonly hasOnlyCheckpointer?: boolean | undefined;
+  /** Calls `reopen` for a run that has ended, or throws `ThreadBusy` if the run's key rejects it. Absent without a gate. */
+  reopenInKeyLine?(run: RunRecord, reopen: () => Promise<RunRecord | undefined>): Promise<RunRecord | undefined>;
 }
 
 export interface ContinueOptions {
@@ -329,13 +331,9 @@ class ResumeSender {
       throw error;
     };
     const current = whole ? { ...run, spec: whole.spec } : run;
-    const reopened = await reopenRun(this.#host, current, {
-      coordinator,
-      version,
-      messageKey: key,
-      spec,
-      webhook: message.options?.webhook,
-    }).catch((thrown: unknown) =>
+    const { webhook } = message.options ?? {};
+    const reopen = () => reopenRun(this.#host, current, { coordinator, version, messageKey: key, spec, webhook });
+    const reopened = await (this.#host.reopenInKeyLine?.(current, reopen) ?? reopen()).catch((thrown: unknown) =>
       AgentmaticError.is(thrown, "ThreadBusy") ? withdraw(thrown) : Promise.reject(thrown),
     );
     if (reopened)

@@ -1,4 +1,4 @@
-/** Returns a retried run to its key's line. */
+/** Returns a retried or resumed run to its key's line. */
 
 import { AgentmaticError } from "../../../../errors.ts";
 import { deriveRunId } from "../../../../run/derive-run-id.ts";
@@ -10,6 +10,28 @@ import { isInLine } from "../../../../run/store/in-line.ts";
 import { isKeyThread, type WorkflowKey } from "../../../../run/workflow-key.ts";
 import { encodeEntry, entryOf, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
 import type { Lines } from "./lines.ts";
+
+/**
+ * Reopens an ended run under the rules of its key, and returns once it has its place in the key's line. `reopen` returns undefined if
+ * it has changed nothing.
+ *
+ * @throws `ThreadBusy` if the key rejects the run.
+ */
+export async function reopenInKeyLine<Reopened extends RunRecord | undefined>(
+  {
+    lines,
+    workflowKeys,
+  }: { readonly lines: Lines; readonly workflowKeys: ReadonlyMap<string, WorkflowKey | undefined> },
+  run: RunRecord,
+  reopen: () => Promise<Reopened>,
+): Promise<Reopened> {
+  const enter = async () => {
+    const reopened = await reopen();
+    if (reopened) await enterKeyLine(lines, reopened);
+    return reopened;
+  };
+  return await (rejectsBusyKey(run, workflowKeys) ? withReservedKey(lines, run, enter) : enter());
+}
 
 /** Whether the run was submitted with `whenBusy: "reject"`. The places of release 0.8 do not say so, and the workflow decides. */
 export function rejectsBusyKey(run: RunRecord, keys: ReadonlyMap<string, WorkflowKey | undefined>): boolean {
@@ -28,7 +50,7 @@ export function retryOfBusyKeyError({ spec }: RunRecord): AgentmaticError {
  *
  * @throws `ThreadBusy` if the key has another unfinished run.
  */
-export async function withReservedKey<T>(lines: Lines, run: RunRecord, reopen: () => Promise<T>): Promise<T> {
+async function withReservedKey<T>(lines: Lines, run: RunRecord, reopen: () => Promise<T>): Promise<T> {
   const { open, ports } = lines;
   const place = keyPlaceOf(run)!;
   const arrival = entryOf({ ...run.spec, runId: deriveRunId(run.spec.runId, "~retry") }, place);
