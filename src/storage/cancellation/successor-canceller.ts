@@ -15,6 +15,7 @@ import { isEnding, noteOf, type RunRecord } from "../../run/run-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { ChildLog } from "../waits/children/child-log.ts";
 import type { Child } from "../waits/children/child-log-state.ts";
+import { mayPassSignals, passedRunIdOf, readSignalsToPass } from "../waits/messages/stored-messages.ts";
 import { isPausedOrHalted } from "../waits/thread-runs/cancel-run.ts";
 
 export interface CancellationHost {
@@ -57,7 +58,7 @@ export class SuccessorCanceller {
         // The log is written first. After a crash, a run that is still unfinished is found again.
         const log = await this.#markLog(run);
         if (await this.#cancelIfSelected(run)) cancelled.add(run);
-        return await this.#readSuccessors(log);
+        return [...(await this.#readSuccessors(log)), ...(await this.#readPassedRun(run))];
       });
       for (const run of runs) if (cancelled.has(run)) this.cancelled.push(run.spec.runId);
       runs = this.#takeNew(successors.flat());
@@ -112,6 +113,18 @@ export class SuccessorCanceller {
       await log.refresh();
     }
     return (await mapInBatches(calls, (call) => this.#readRun(log, call))).filter((run) => run !== undefined);
+  }
+
+  /** Returns the run that gets the signals which this one has not taken. It may have succeeded just before its cancellation. */
+  async #readPassedRun({ spec }: RunRecord): Promise<RunRecord[]> {
+    const { saver, ports } = this.#host;
+    const run = spec.places?.[0]?.isKey && (await saver.getRun(spec.runId, { omitInput: true }));
+    if (!run || !mayPassSignals(run) || !(await this.#host.isInRegion(spec.threadId))) return [];
+    const untilMs = ports.clock.monotonicMs() + maxAdmissionWaitMs;
+    while ((await readSignalsToPass(saver, run)).length > 0 && ports.clock.monotonicMs() < untilMs)
+      await sleep(ports.timers, maxPollMs);
+    const passed = await saver.getRun(passedRunIdOf(spec), { omitInput: true });
+    return passed ? [passed] : [];
   }
 
   async #readRun(log: ChildLog, child: Child): Promise<RunRecord | undefined> {

@@ -100,6 +100,15 @@ describe("a submission with a signal", () => {
     expect(texts()).toBe("12");
   });
 
+  it("leaves no successor of a cancelled key, even at the moment of a run's end", async () => {
+    const { a, send, ports, listRuns } = await deploy();
+    const run = await send("1");
+    await send("2", { takes: 9 });
+    await ports.settle(run.result().then(() => a.graphs.chat.cancel({ key: "r" })));
+    await ports.advance(60_000);
+    expect((await listRuns()).map(({ status }) => status).sort()).toEqual(["cancelled", "succeeded"]);
+  });
+
   it("pins the runs that get a pinned signal", async () => {
     const { send, ports, handled, openStore } = await deploy("eu-west-1");
     await send("1");

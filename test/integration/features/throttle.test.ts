@@ -1,7 +1,8 @@
 /** A workflow's `throttle` and `priority`, over replicas of an app in virtual time. */
 
 import { describe, expect, it } from "vitest";
-import { type AgentmaticError, type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
+import { z } from "zod";
+import { type AgentmaticError, event, type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -91,6 +92,14 @@ describe("throttle", () => {
     expect(starts).toEqual({ 1: 0, 2: 0, 4: 60, 5: 60, 3: 120 });
   });
 
+  it("keeps its full rate with more holders than a head has room for", async () => {
+    const { a, ports, starts, warnings } = await deploy({ throttle: { limit: 80, perMs } });
+    await ports.settle(Promise.all(Array.from({ length: 180 }, (_, id) => a.graphs.job.submit({ id: String(id) }))));
+    await ports.advance(3 * perMs);
+    const counts = [0, 60, 120].map((second) => Object.values(starts).filter((each) => each === second).length);
+    expect([counts, warnings]).toEqual([[80, 80, 20], []]);
+  });
+
   it("comes after a delay, a key and a concurrency limit", async () => {
     const { ports, submit, starts, listLeft } = await deploy({ key, concurrency: 2, throttle: { limit: 2, perMs } });
     await submit({ id: "late", key: "c" }, { delayMs: 200_000 });
@@ -146,6 +155,23 @@ describe("throttle", () => {
     await ports.advance(45_000);
     await submit({ id: "6" });
     expect(starts).toEqual({ 1: 0, 2: 0, 6: 60 });
+  });
+
+  it("paces an event's listener, and one that refuses the excess does not stop the others", async () => {
+    const { start, ports } = createDeployment();
+    const clicked = event("clicked", z.number());
+    const started: string[] = [];
+    const listen = (name: string, bound = {}) =>
+      workflow({ name, on: clicked, throttle: { limit: 1, perMs, ...bound } }, (click, ctx) =>
+        ctx.task("note", () => void started.push(`${name} ${click}`)),
+      );
+    const app = await start({ clicked, lossy: listen("lossy", { maxWaiting: 0 }), paced: listen("paced") });
+    const publish = (click: number) => ports.settle(app.graphs.clicked.submit(click).then((run) => run.result()));
+    await publish(1);
+    await expect(publish(2)).rejects.toThrow(/throttle/);
+    expect(started.sort()).toEqual(["lossy 1", "paced 1"]);
+    await ports.advance(2 * perMs);
+    expect(started.slice(2)).toEqual(["paced 2"]);
   });
 
   it("lets a reservation lapse while its run waits for its key", async () => {
