@@ -18,7 +18,7 @@ const memberSources: Readonly<Record<string, readonly [name: string, file: strin
 const summaries: Readonly<Record<string, string>> = {
   "./worker": "Importing this module runs `agentmatic-worker`.",
   "./preload":
-    "Importing this module loads `.env`, installs the outbound guard, and patches the clock and random functions for workflows.",
+    "Importing this module loads `.env`, and installs the outbound guard and the clock and random values of workflows.",
   "./rpc":
     "The descriptors of `RunService` and `WorkerService`, with every message and enum of the [proto files](../../proto/agentmatic/v1), for [gRPC-web and other RPC clients](../backend/grpc-web.md).",
 };
