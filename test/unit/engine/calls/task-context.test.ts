@@ -144,10 +144,10 @@ describe.each(["a task", "a nested task"])("inside %s", (place) => {
 });
 
 test("every member of ctx is in a table above, or is listed here with its reason", () => {
-  const describesRunOrNode = `input runId threadId user correlationId graph node ns checkpointId step attempt epoch config context configurable
+  const describesRunOrNode = `input runId threadId tenant user correlationId graph node ns checkpointId step attempt epoch config context configurable
     budget deadlineMs scheduledAt residency previous ports streamsMessages checkRegion`;
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
-    cancelChild submit`;
+    cancelChild submit cancelRuns`;
   const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions resumed chainLimits host outer isOver
     isCutOff runFunction part partRetries useContextOf streamPaced`;
   const known = [describesRunOrNode, makesCall, isInternal].flatMap((names) => names.split(/\s+/));
