@@ -4,7 +4,7 @@ import process from "node:process";
 import { escapeLine } from "../../../adapters/host/logging/escape-controls.ts";
 import { AgentmaticError, type ErrorValue } from "../../../src/errors.ts";
 import type { PlannedRepair, RepairOutcome, RepairPlan } from "../../../src/run/api/repair-planner.ts";
-import { applyRepairs, previewRepairs, type RepairRequest } from "../../../src/run/api/repair-runs.ts";
+import { applyRepairs, defaultStatuses, previewRepairs, type RepairRequest } from "../../../src/run/api/repair-runs.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { countOutcomes, summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
 import { formatCount } from "../format-count.ts";
@@ -47,6 +47,17 @@ export async function repairGroup(
       plan = await previewRepairs(runs, { ...request, parents: true }, progress);
   }
   await confirmAndApply(runs, output, plan, flags);
+  if (plan.runs.length === 0 && (await matchesChildren(runs, request))) {
+    const parents = request.action === "retry" ? ", or --parents to retry their failed parents" : "";
+    output.note(`Only child runs match. Add --children to select them${parents}.`);
+  }
+}
+
+/** `runs stats` counts child runs, which the commands select only on request. Call this if no other run has matched. */
+async function matchesChildren(runs: RunsApi, { action, where }: RepairRequest): Promise<boolean> {
+  const { errorCodes, excludeChildren, statuses = defaultStatuses(action, where), ...filters } = where;
+  const page = excludeChildren ? await runs.searchRuns?.({ ...filters, statuses }) : undefined;
+  return page?.runs.some(({ error }) => !errorCodes || errorCodes.some((code) => code === error?.code)) === true;
 }
 
 /** Applies the plan once it is confirmed. If the repair of one run is refused, the other runs are still repaired. */

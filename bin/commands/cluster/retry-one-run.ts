@@ -20,6 +20,9 @@ export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm" |
   readonly dryRun?: boolean;
 }
 
+const replacedWarning =
+  "Newer input for its thread or key has replaced this run. A retry may overwrite what that has done.";
+
 /** `storeFlag` ends the commands that are suggested. */
 export async function retryOneRun(
   runs: Required<RunsApi>,
@@ -34,6 +37,12 @@ export async function retryOneRun(
     const advice = start ? [`agentmatic runs retry ${quoteArgument(runId)} ${formatFrom(start)}${storeFlag}`] : [];
     return joinLines([...describeRetryPreview(preview), ...advice]);
   };
+  if (await isReplaced(runs, runId)) {
+    output.note(replacedWarning);
+    const mustAsk = canAsk(output) && !dryRun && !flags.yes && confirm === undefined;
+    if (mustAsk && !(await askToConfirm(output, "Retry it anyway?")))
+      throw refuseRetry("replaced", "it was not confirmed. Add --yes");
+  }
   if (dryRun) {
     const preview = await runs.previewRetry(runId, { from, siblings });
     const token = from ? `\nconfirm with: --confirm ${preview.confirm}` : "";
@@ -41,7 +50,7 @@ export async function retryOneRun(
   }
   let options: RetryOptions = from ? { from, siblings, confirm } : { afterCleanup: flags.afterCleanup };
   if (!from) {
-    const preview = await previewPlainRetry(runs, runId);
+    const preview = await runs.previewRetry(runId).catch(ignoreFailedPreview);
     output.note(preview && describe(preview));
     const mustAsk = preview?.unknownOutcomes && canAsk(output) && !flags.yes && !flags.repeatUnknown;
     if (mustAsk && !(await askToConfirm(output, "Start it again?")))
@@ -57,14 +66,16 @@ export async function retryOneRun(
     );
 }
 
-/** Returns undefined if the server is too old, if the caller may not see the run's content, or if the retry will be refused anyway. */
-async function previewPlainRetry(runs: Required<RunsApi>, runId: string): Promise<RetryPreview | undefined> {
-  try {
-    return await runs.previewRetry(runId);
-  } catch (thrown) {
-    if (AgentmaticError.is(thrown, "Unavailable", "Unauthenticated")) throw thrown;
-    return undefined;
-  }
+/** Whether the repair of a group would leave the run out as replaced. */
+async function isReplaced(runs: Required<RunsApi>, runId: string): Promise<boolean> {
+  const preview = await runs.previewRepair(runId, { action: "retry" }).catch(ignoreFailedPreview);
+  return preview?.skipped?.reason === "replaced";
+}
+
+/** A preview fails if the server is too old, if the caller may not see the run's content, or if the retry will be refused anyway. */
+function ignoreFailedPreview(thrown: unknown): undefined {
+  if (AgentmaticError.is(thrown, "Unavailable", "Unauthenticated")) throw thrown;
+  return undefined;
 }
 
 function formatFrom(from: RetryFrom): string {

@@ -82,9 +82,7 @@ export async function previewRepairs(
   checkPlanOptions(options);
   checkFilters(where);
   const api = withMiddleware(runs, {});
-  const usual =
-    options.action === "cancel" ? (["queued", "running", "interrupted"] as const) : (["failed", "dead"] as const);
-  const { errorCodes, statuses = where.errorGroup === undefined ? usual : undefined, ...filters } = where;
+  const { errorCodes, statuses = defaultStatuses(options.action, where), ...filters } = where;
   const endedSinceMs = Math.floor(systemPorts.clock.wallMs()) - clockMarginMs;
   const found = (await searchAll(api, { ...filters, statuses }, progress)).filter(
     (run) => !errorCodes || errorCodes.some((code) => code === run.error?.code),
@@ -98,6 +96,15 @@ export async function previewRepairs(
     : [];
   const plan = await planRepairs(toRepairClient(runs, progress), found.reverse(), options, progress);
   return filter ? { ...plan, successors: { filter, endedRunIds: ended.map(({ runId }) => runId) } } : plan;
+}
+
+/** Returns the statuses that a repair selects if its filters name none. */
+export function defaultStatuses(
+  action: RepairRequest["action"],
+  { errorGroup }: RepairRequest["where"],
+): RepairRequest["where"]["statuses"] {
+  if (errorGroup !== undefined) return undefined;
+  return action === "cancel" ? ["queued", "running", "interrupted"] : ["failed", "dead"];
 }
 
 async function searchAll(

@@ -5,18 +5,20 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { beforeEach, describe, expect, it } from "vitest";
 import { applyRepairs, createApp, previewRepairs } from "../../../adapters/app/mod.ts";
+import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { type NodeContext, type WorkflowContext, workflow } from "../../../src/mod.ts";
+import { type NodeContext, type Saver, type WorkflowContext, workflow } from "../../../src/mod.ts";
 import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
 import { withMiddleware } from "../../../src/run/api/middleware.ts";
 import type { RepairRequest } from "../../../src/run/api/repair-runs.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
 import { errorGroupOf } from "../../../src/run/errors/error-group.ts";
+import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
-async function start<Graphs extends object>(graphs: Graphs, store = "memory:") {
+async function start<Graphs extends object>(graphs: Graphs, store: string | Saver = "memory:") {
   const app = createApp({ graphs, store, logger: { log() {} } });
   await app.start();
   return app;
@@ -94,14 +96,20 @@ describe("a task with one attempt whose outcome is unknown", () => {
   });
 });
 
-describe.each(["memory", "sqlite"])("the runs of a key on %s", (kind) => {
+describe.each(["memory", "sqlite", "encrypted sqlite"])("the runs of a key on %s", (kind) => {
   const key = () => "page";
-  let store = "memory:";
+  let store: string | Saver = "memory:";
 
   beforeEach(() => {
     const folder = mkdtempSync(join(tmpdir(), "repairs-"));
-    if (kind === "sqlite") store = `sqlite:${join(folder, "store.db")}`;
-    return () => rmSync(folder, { recursive: true });
+    const path = join(folder, "store.db");
+    const keys = KeyRing.parse(`k:${btoa("k".repeat(32))}`);
+    const saver = kind === "encrypted sqlite" ? encrypted(new SqliteSaver({ path }), { keys }) : undefined;
+    store = saver ?? (kind === "sqlite" ? `sqlite:${path}` : "memory:");
+    return async () => {
+      await saver?.close();
+      rmSync(folder, { recursive: true });
+    };
   });
 
   it.each([{ debounceMs: 1 }, { whenBusy: "interrupt" } as const])("are superseded with %o", async (rule) => {

@@ -62,9 +62,22 @@ function createProject(options: Omit<AppOptions, "graphs"> = {}) {
     await ctx.runChild(ship, prompt).catch(() => undefined);
     await ctx.submit(seat, prompt);
   });
+  const edit = workflow({ name: "edit", key: () => "page", debounceMs: 1 }, (_input: string, ctx) =>
+    ctx.task("index", () => check(read())),
+  );
+  const batch = workflow("batch", (input: string, ctx) => ctx.runChild(seat, input));
+  const pay = workflow("pay", (_input: string, ctx) =>
+    ctx.task({ name: "transfer", retry: { maxAttempts: 1 }, timeout: 5 }, () => new Promise(() => {})),
+  );
   const start = async () => {
     const logger = { log: (...line: unknown[]) => void world.logs.push(JSON.stringify(line)) };
-    const app = createApp({ graphs: { invoice, ship, seat, post }, store, logger, takeoverMs: 600, ...options });
+    const app = createApp({
+      graphs: { invoice, ship, seat, post, edit, batch, pay },
+      store,
+      logger,
+      takeoverMs: 600,
+      ...options,
+    });
     onTestFinished(() => app.close({ drainMs: 0 }));
     await app.start();
     return app;
@@ -143,6 +156,25 @@ test("a bulk repair discards finished work and follows a cleanup only with a fla
   expect(await runs("cancel --graph invoice --yes")).toContain("1 cancelled");
   expect(world.charges).toBe(2);
 }, 120_000);
+
+test("a repair points to the flags for children and unknown outcomes, and warns of a replaced run", async () => {
+  const { start, cli } = createProject();
+  const app = await start();
+  for (const runId of ["old", "new"]) await reach(await app.graphs.edit.submit("in", { runId }), "failed");
+  for (const name of ["batch", "pay"] as const)
+    await reach(await app.graphs[name].submit("in", { runId: name }), "failed");
+  await app.close();
+
+  expect((await cli("runs retry --graph seat --app")).output).toMatch(/Add --children .* or --parents/);
+  expect((await cli("runs retry --graph ship --app")).output).not.toContain("--children");
+  expect((await cli("runs retry --graph seat --parents --after-cleanup --yes --app")).output).toMatch(
+    /^batch .* retried$/m,
+  );
+  expect((await cli("runs retry --graph pay --app")).output).toMatch(/^pay .* skipped: outcome-unknown$/m);
+  expect((await cli("runs retry --graph pay --repeat-unknown --app")).output).toMatch(/^pay .* retried$/m);
+  expect((await cli("runs retry old --dry-run --app")).output).toContain("has replaced this run");
+  expect((await cli("runs retry new --app")).output).not.toContain("replaced");
+});
 
 test("submits and awaits a run, and shows its children, submitted runs and model calls", async () => {
   const { start, cli } = createProject();
