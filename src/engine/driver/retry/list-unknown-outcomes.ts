@@ -73,11 +73,13 @@ function listInStep(
 /** Lists the step's tasks that have used their one attempt, and have neither returned nor thrown an error of their own. */
 function listStartedTasks({ writes }: StoredCheckpoint): { taskId: string; isCutOff: boolean }[] {
   const discarded = readDiscarded(writes);
+  // A task clears its record with its result, but the node of an agent's tool does not.
+  const finished = new Set(writes.flatMap(({ kind, taskId }) => (kind === "done" ? taskId : [])));
   return writes.flatMap((write) => {
     const state = write.taskId.endsWith(retrySuffix) ? (decodeValue(write.data) as RetryState | undefined) : undefined;
     const taskId = write.taskId.slice(0, -retrySuffix.length);
     if (!state?.hasStarted || isWithinCalls(discarded, taskId)) return [];
-    const isCutOff = state.exhaustedIn === undefined;
+    const isCutOff = state.exhaustedIn === undefined && !finished.has(taskId);
     return isCutOff || state.isOutcomeUnknown ? [{ taskId, isCutOff }] : [];
   });
 }

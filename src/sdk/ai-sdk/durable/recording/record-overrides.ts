@@ -1,11 +1,14 @@
 /**
- * Stores the settings that `prepareCall` and `prepareStep` change. A replay calls the function again only if it also changed a
- * setting that cannot be stored, and takes only those settings from the new result.
+ * Stores the settings that `prepareCall` and `prepareStep` change. A replay calls the function again only if it needs a setting that
+ * could not be stored, and takes only those settings from the new result. The function's own durable calls are replayed then.
  */
+import type { TaskContext } from "../../../../engine/calls/task-context.ts";
+import { describeTask, type RepeatableTask } from "../../../../engine/calls/tasks/repeat-task.ts";
+import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { isPlainObject } from "../../../../run/request/field-validators.ts";
 import { type Fields, hasSameEntries } from "../fields.ts";
 import { mapValues, toComparable, toStored } from "../stored-values.ts";
-import { type CallRecorder, unwrap } from "./call-recorder.ts";
+import { type CallRecorder, settle, unwrap } from "./call-recorder.ts";
 
 export type Prepare = (given: Fields) => Fields | undefined | PromiseLike<Fields | undefined>;
 
@@ -17,6 +20,15 @@ interface StoredOverrides {
   readonly toolNames?: readonly string[];
   /** Replaces `stored.messages`. A pair is the start and end of a range in the messages that `prepareStep` got. */
   readonly messageRanges?: readonly MessageOrRange[];
+  /** Present unless `isComplete`, from release 0.9 on. */
+  readonly task?: RepeatableTask;
+  /** Present if the missing settings matter only to the step's request. It names the model, if that is one of them. */
+  readonly request?: { readonly model?: ModelName };
+}
+
+interface ModelName {
+  readonly provider: string;
+  readonly modelId: string;
 }
 
 /** Any other setting may hold code or credentials. */
@@ -25,8 +37,15 @@ const dataSettings: ReadonlySet<string> = new Set([
   ...["activeTools", "toolChoice", "toolOrder", "toolCallConcurrency", "maxOutputTokens", "stopSequences"],
   ...["temperature", "topP", "topK", "presencePenalty", "frequencyPenalty", "seed", "reasoning"],
 ]);
-/** Every step may rewrite the whole conversation, which is stored only up to this length of its JSON. */
-const maxStoredMessagesChars = 100_000;
+/** The SDK carries none of these over to the next step. */
+const requestSettings: ReadonlySet<string> = new Set(["model", "providerOptions"]);
+/** Every step may rewrite the whole conversation, so changes above this length of JSON are stored only if the previous step had none. */
+const maxUsualMessagesChars = 100_000;
+const maxStoredMessagesChars = 4_000_000;
+
+/** The calls whose latest `prepareStep` has made a large change. */
+const rewritingCalls: WeakSet<CallRecorder> = new WeakSet();
+const modelStandIns: WeakSet<object> = new WeakSet();
 
 export function recordPrepareStep(prepare: Prepare, options: Fields, recorder: CallRecorder): Promise<Fields> {
   const given = options.messages as readonly object[];
@@ -37,12 +56,18 @@ export function recordPrepareStep(prepare: Prepare, options: Fields, recorder: C
     return (await prepare(options)) ?? {};
   };
   const select = ({ messages, ...rest }: Fields): StoredOverrides => {
-    if (!Array.isArray(messages)) return toStoredOverrides(rest);
-    const messageRanges = toMessageRanges(messages, keys);
+    if (rest.model === options.model || rest.model === null) rest.model = undefined;
+    const messageRanges = Array.isArray(messages) ? toMessageRanges(messages, keys) : undefined;
     const stored = toStoredOverrides(rest);
-    return isStorable("messages", messageRanges) ? { ...stored, messageRanges } : { ...stored, isComplete: false };
+    if (!admitMessages(messageRanges, recorder)) return { ...stored, isComplete: false };
+    return { ...stored, ...(messageRanges && { messageRanges }), ...describeRequest(rest, recorder) };
   };
   return recordOverrides("prepareStep", run, recorder, select, given);
+}
+
+/** Whether the model only names the one that has given a stored response. */
+export function isModelStandIn(model: object): boolean {
+  return modelStandIns.has(model);
 }
 
 /** Returns all settings of the call. */
@@ -64,13 +89,22 @@ async function recordOverrides(
   select = toStoredOverrides,
   givenMessages: readonly object[] = [],
 ): Promise<Fields> {
-  const outcome = await recorder.attempt(name, "", run, { select, failsCall: true });
+  const selectWithTask = (overrides: Fields, context: NodeContext): StoredOverrides => {
+    const selected = select(overrides);
+    if (selected.isComplete) return selected;
+    return { ...selected, task: describeTask((context as TaskContext).taskAttempt, recorder.isAgent) };
+  };
+  const outcome = await recorder.attempt(name, "", run, { select: selectWithTask, failsCall: true });
   if (!outcome.isReplayed) return unwrap(outcome);
-  const { stored: settings, isComplete, toolNames = [], messageRanges } = unwrap<unknown>(outcome) as StoredOverrides;
+  const record = unwrap<unknown>(outcome) as StoredOverrides;
+  const { stored: settings, isComplete, toolNames = [], messageRanges, task, request } = record;
   const messages = messageRanges?.flatMap((each) => (Array.isArray(each) ? givenMessages.slice(...each) : each));
   const stored = messages ? { ...settings, messages } : settings;
   if (isComplete) return stored;
-  const again = await run();
+  if (request && recorder.hasStoredResponse())
+    return request.model ? { ...stored, model: createModelStandIn(request.model, recorder) } : stored;
+  const repeat = (context: NodeContext) => (task ? (context as TaskContext).repeatTask(task, run) : run());
+  const again = unwrap(await settle(repeat, recorder.context).catch((thrown) => recorder.halt(thrown)));
   const missing = "tools" in again && toolNames.find((tool) => !Object.hasOwn(again.tools ?? {}, tool));
   if (missing) return await recorder.halt(recorder.divergenceError(`${name} no longer returns the tool "${missing}"`));
   return { ...Object.fromEntries(Object.entries(again).filter(([setting]) => !dataSettings.has(setting))), ...stored };
@@ -83,6 +117,35 @@ function toStoredOverrides(overrides: Fields): StoredOverrides {
     isComplete: stored.length === Object.keys(overrides).length,
     ...(overrides.tools != null && { toolNames: Object.keys(overrides.tools) }),
   };
+}
+
+function admitMessages(changes: readonly MessageOrRange[] = [], recorder: CallRecorder): boolean {
+  const chars = JSON.stringify(changes).length;
+  const followsLargeChange = rewritingCalls.delete(recorder);
+  if (chars > maxUsualMessagesChars) rewritingCalls.add(recorder);
+  return chars <= (followsLargeChange ? maxUsualMessagesChars : maxStoredMessagesChars);
+}
+
+function describeRequest(overrides: Fields, { options }: CallRecorder): Pick<StoredOverrides, "request"> {
+  const missing = Object.keys(overrides).filter((name) => !isStorable(name, overrides[name]));
+  if (missing.length === 0 || !missing.every((name) => requestSettings.has(name))) return {};
+  if (!missing.includes("model")) return { request: {} };
+  const { provider, modelId } = overrides.model as ModelName;
+  // A stand-in would lack the `price` of the agent's own model.
+  return overrides.model === options.ownModel ? {} : { request: { model: { provider, modelId } } };
+}
+
+function createModelStandIn(name: ModelName, recorder: CallRecorder): object {
+  const refuse = () => recorder.halt(recorder.divergenceError("its stored response is requested again"));
+  const model = {
+    ...name,
+    specificationVersion: "v4",
+    supportedUrls: { "*/*": [/^/] },
+    doGenerate: refuse,
+    doStream: refuse,
+  };
+  modelStandIns.add(model);
+  return model;
 }
 
 /** A replay has the given messages, so only those that are new or changed need to be stored. */
@@ -105,7 +168,7 @@ function keyOfMessage(message: object): string {
 function isStorable(name: string, value: unknown): boolean {
   if (value === undefined || dataSettings.has(name)) return true;
   if (name === "model") return typeof value === "string";
-  return (name === "messages" || name === "prompt") && JSON.stringify(value).length <= maxStoredMessagesChars;
+  return (name === "messages" || name === "prompt") && JSON.stringify(value).length <= maxUsualMessagesChars;
 }
 
 /** Returns a function that checks whether a setting is still as it is now. `prepareCall` may change its argument in place. */

@@ -55,7 +55,7 @@ function recordEnd(turn: Turn, key: string, callback: Callback): Callback {
     try {
       // A retry of a failed run has a new answer to save.
       const name = turn.failure || turn.budget.error ? `${endTask} after a failure` : endTask;
-      if (!turn.isClosed) await turn.task(name, key, save);
+      if (!turn.isClosed) await turn.task({ name, id: key }, save);
     } catch (thrown) {
       if (hasStarted || !turn.isStopped) throw thrown;
       // A stopped run can store nothing, so this save is a best effort. It must not replace a whole answer that is already saved.
@@ -68,6 +68,6 @@ function recordStepEnd(turn: Turn, key: string, callback: Callback): Callback {
   let step = 0;
   return async (event) => {
     if (turn.isClosed || turn.context.signal.aborted) return;
-    await turn.task("onUIMessageStepEnd", `${key}/${step++}`, async () => void (await callback(event)));
+    await turn.task({ name: "onUIMessageStepEnd", id: `${key}/${step++}` }, async () => void (await callback(event)));
   };
 }
