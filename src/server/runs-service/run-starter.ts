@@ -14,12 +14,13 @@ import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { pickRunOptions } from "../../run/request/run-options.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
+import { checkSteeringRequest } from "../../run/request/steering-request.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
-import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.ts";
@@ -84,6 +85,12 @@ export class RunStarter {
       | "deletionMarkers"
     >,
   ): Promise<StartedRun> {
+    if (options.whenBusy === "steer") {
+      const { kind, input, fromCheckpointId } = runFields;
+      checkSteeringRequest(kind === "input" && decodeValue(input), fromCheckpointId, options.settings?.start);
+      const settings = { ...options.settings, steering: true };
+      return await this.start({ ...options, whenBusy: "hold", settings }, previousRun, runFields);
+    }
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
     if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);

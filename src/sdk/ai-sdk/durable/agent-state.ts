@@ -13,7 +13,7 @@ export interface CallRequest {
   readonly optionsIn?: "call" | "context";
   /** The run whose context that is. The call's first step sets it. */
   readonly optionsRunId?: string;
-  /** Set if this continues a `generate` or `stream` call, after an approval or a steering message. */
+  /** Set if this continues a `generate` or `stream` call, after an approval. */
   readonly followsCaller?: true;
   /** The thread as its caller names it, if the call had no `threadId`. See `approval-ids.ts`. */
   readonly approvalThreadId?: string;

@@ -23,7 +23,7 @@ export interface DurableModelOptions {
 export const modelOptionNames: OptionNames<DurableModelOptions> = { llmRegion: true, price: true, budget: true };
 
 const unsupportedSettings: Readonly<Record<string, string>> = {
-  experimental_steering: "its messages exist only in the caller's memory. Use the steering option of chatHandler",
+  experimental_steering: `its messages exist only in the caller's memory. Send them with whenBusy: "steer"`,
   experimental_sandbox: "a session does not survive its process. Open the sandbox by its ID inside the tool",
   experimental_toolCallers: "the calls that a caller tool makes have no stable IDs. Let the model call the tools",
 };

@@ -35,6 +35,8 @@ export interface StreamFormat {
   readonly threadId: string;
   /** Returns the final `updates` and `values` chunks of an interrupted run. */
   interrupted(interrupts: readonly OpenInterrupt[]): Iterable<unknown>;
+  /** Returns the only `updates` and `values` chunks of a call whose message another run has taken: that run's whole result. */
+  steered(result: object): Iterable<unknown>;
 }
 
 const streamModes: readonly string[] = [...eventKinds.filter((kind) => !isNotice(kind)), "debug"];
@@ -61,6 +63,10 @@ export function parseStreamFormat({
       for (const mode of ["updates", "values"] as const) {
         if (set.has(mode)) yield formatChunk(this, "", mode, { [INTERRUPT]: interrupts });
       }
+    },
+    *steered({ [INTERRUPT]: _interrupts, ...values }: { [INTERRUPT]?: unknown }) {
+      if (set.has("updates")) yield formatChunk(this, "", "updates", { agent: values });
+      if (set.has("values")) yield formatChunk(this, "", "values", values);
     },
   };
 }

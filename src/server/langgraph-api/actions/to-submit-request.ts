@@ -46,7 +46,8 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
   if (isEndUser(call)) checkEndUserGraph(graph.plan.name, graph.plan);
   const config = mergeConfigs(new RequestFields(assistant.config, "config"), fields.nested("config"));
   const checkpoint = fields.nested("checkpoint");
-  const strategy = fields.oneOf("multitask_strategy", whenBusyNames) ?? "enqueue";
+  const strategies = whenBusyNames.filter((name) => name !== "steer");
+  const strategy = fields.oneOf("multitask_strategy", strategies) ?? "enqueue";
   const subgraphs = fields.boolean("stream_subgraphs") ?? false;
   const details: RunDetails = omitUndefined({
     assistantId: assistant.assistant_id,

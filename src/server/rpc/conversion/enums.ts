@@ -41,6 +41,7 @@ const whenBusyNumbers: Readonly<Record<WhenBusy, WireWhenBusy>> = {
   rollback: WireWhenBusy.ROLLBACK,
   hold: WireWhenBusy.HOLD,
   join: WireWhenBusy.JOIN,
+  steer: WireWhenBusy.STEER,
 };
 
 const whenBusyNames = byNumber(whenBusyNumbers);

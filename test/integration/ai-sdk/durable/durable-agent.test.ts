@@ -349,7 +349,7 @@ describe("chatHandler", () => {
     const gate = Promise.withResolvers<undefined>();
     const prepareCall = vi.fn().mockReturnValueOnce(undefined).mockReturnValueOnce(gate.promise);
     const { agent, model } = createShop(refund, { toolApproval: { refund: "user-approval" }, prepareCall });
-    const handler = chatHandler(agent, { authorize: () => true, steering: true });
+    const handler = chatHandler(agent, { authorize: () => true, whenBusy: "steer" });
     const chat = await TestChat.load(handler);
     await chat.sendMessage({ text: prompt });
     await chat.decide(true);

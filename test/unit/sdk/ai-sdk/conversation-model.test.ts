@@ -19,7 +19,7 @@ it.each(seeds)(
   "keeps every message, approval and effect (AGENTMATIC_TEST_SEED=%i)",
   { timeout: 120_000 },
   async (seed) => {
-    await using desk = await SupportDesk.open({ steering: seed % 2 === 0 });
+    await using desk = await SupportDesk.open({ whenBusy: seed % 2 === 0 ? "steer" : "interrupt" });
     const session = new Session(desk, generator(seed));
     try {
       for (let count = 0; count < eventsPerSequence; count++) await session.step();

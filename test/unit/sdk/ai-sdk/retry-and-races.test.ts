@@ -171,7 +171,7 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
     it("succeeds, and leaves the answer's approval request in the Inbox", async () => {
       const saver: Saver = createSaver();
       onTestFinished(() => saver.close?.());
-      const t = await setUp([toolCall("look"), toolCall("order"), "Done."], { steering: true }, saver);
+      const t = await setUp([toolCall("look"), toolCall("order"), "Done."], { whenBusy: "steer" }, saver);
       const first = await t.post("m1");
       await t.looking();
       const second = await t.post("m2");

@@ -104,7 +104,7 @@ describe.each([
   });
 
   it("delivers steering messages in order before the next model call, which may ask for approval", async () => {
-    const t = await setUp([toolCall("look"), toolCall("pay"), "Done."], where, { steering: true });
+    const t = await setUp([toolCall("look"), toolCall("pay"), "Done."], where, { whenBusy: "steer" });
     await t.say("Go", "tool-look");
     await t.say("Cheap");
     await t.say("Quick");
@@ -121,7 +121,7 @@ describe.each([
   });
 
   it("makes a steering message the next turn if no model call follows", async () => {
-    const t = await setUp(["One and [pause] two", "Three"], where, { steering: true });
+    const t = await setUp(["One and [pause] two", "Three"], where, { whenBusy: "steer" });
     await t.say("Go", "One");
     await t.say("More");
     t.release();
@@ -131,7 +131,7 @@ describe.each([
   });
 
   it("delivers a steering message after a durable wait", async () => {
-    const t = await setUp([toolCall("wait"), "Done.", "Bye."], where, { steering: true, maxWaitMs: 0 });
+    const t = await setUp([toolCall("wait"), "Done.", "Bye."], where, { whenBusy: "steer", maxWaitMs: 0 });
     await t.say("Go");
     await t.settle();
     await t.say("Cheap");
@@ -149,7 +149,7 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
   declareDeviations(kind, { "keeps an undelivered message for the next turn after a stop in wait": commitsLate });
 
   it("delivers a steering message once if the attempt is lost after its commit", async () => {
-    const t = await setUp([toolCall("look"), "Done."], "on workers", { steering: true });
+    const t = await setUp([toolCall("look"), "Done."], "on workers", { whenBusy: "steer" });
     await t.say("Go", "tool-look");
     await t.say("Cheap");
     const commit = MemorySaver.prototype.commit;
@@ -173,7 +173,7 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
   it("does not deliver another user's message to a running agent", async () => {
     let user = "ann";
     const t = await setUp([toolCall("look"), "For Ann.", "For Bob."], "in process", {
-      steering: true,
+      whenBusy: "steer",
       authorize: ({ chatId }) => ({ threadId: chatId, user }),
     });
     await t.say("Go", "tool-look");
@@ -185,7 +185,7 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
   });
 
   it.each(["look", "wait"])("keeps an undelivered message for the next turn after a stop in %s", async (name) => {
-    const t = await setUp([toolCall(name), "Hello."], "in process", { steering: true, maxWaitMs: 0 });
+    const t = await setUp([toolCall(name), "Hello."], "in process", { whenBusy: "steer", maxWaitMs: 0 });
     await t.say("Go", "tool-");
     await t.say("Cheap");
     if (name === "wait") await t.settle();

@@ -55,7 +55,7 @@ async function runCall(
       ? followRemoteRun(target, input, config, follower, sdk)
       : target.graph.invoke(input as never, config);
   const result = run
-    .then((state) => follower.succeed(() => readResult(state as Fields, sdk)))
+    .then((state) => follower.succeed(() => adaptToSteering(readResult(state as Fields, sdk), mode, config)))
     .catch((thrown: unknown) => follower.fail(unwrapConflict(thrown), config.signal))
     .finally(() => caller && localCallers.get(caller.id) === follower && localCallers.delete(caller.id));
   if (mode === "generate") return await result;
@@ -79,6 +79,11 @@ function splitParameters(given: Fields): { parameters: Fields; functions: Fields
   for (const [name] of functions)
     if (isCallbackName(name) && !callCallbacks.has(name))
       throw unsupportedSetting(name, "a single call could miss its events. Set it on the agent, or read result.stream");
+  if (rest.whenBusy === "steer" && functions[0])
+    throw unsupportedSetting(
+      functions[0][0],
+      'with whenBusy: "steer", another call may take the message. Set it on the agent',
+    );
   const parameters = Object.entries({ prompt, messages, options, timeout }).filter(([, value]) => value !== undefined);
   // A function or a client in the options would silently be missing from their stored form.
   encodeValue(options, "options");
@@ -126,6 +131,12 @@ async function followRemoteRun(
       follower.receive(fromStored(data.event, sdk) as CallEvent);
   }
   return state;
+}
+
+/** The result may be that of the call that has taken this one's message, with other callbacks and another mode. */
+function adaptToSteering(result: CallResult, mode: CallRequest["mode"], { whenBusy }: InvokeConfig): CallResult {
+  if (whenBusy !== "steer") return result;
+  return { ...result, callbackKeys: [], initialParts: mode === "stream" ? [{ type: "start" }] : [] };
 }
 
 function readResult({ result }: Fields, sdk: AiSdk): CallResult {

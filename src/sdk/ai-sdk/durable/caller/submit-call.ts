@@ -1,15 +1,24 @@
 /** Decides the thread of a call, and where its run stores the call's messages and options. */
+import type { ModelMessage } from "ai";
+import { invalid } from "../../../../errors.ts";
 import { systemPorts } from "../../../../ports.ts";
 import { callOptionsKey } from "../../../../run/call-options.ts";
 import { tenantOf } from "../../../../run/owner.ts";
 import { hashJson } from "../../../../run/request/metadata.ts";
+import { checkSteeringRequest } from "../../../../run/request/steering-request.ts";
 import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
 import type { CallRequest } from "../agent-state.ts";
 import { createThreadId } from "../approval-ids.ts";
 import type { CallParameters } from "../call-protocol.ts";
-import { describeHistory, messagesOfCall, splitHistory, type ThreadMessage } from "../execution/thread-messages.ts";
+import {
+  describeHistory,
+  messagesOfCall,
+  splitHistory,
+  type ThreadMessage,
+  toThreadMessages,
+} from "../execution/thread-messages.ts";
 import type { AiSdk } from "../load-ai-sdk.ts";
-import { toComparable, toStored } from "../stored-values.ts";
+import { fromStored, toComparable, toStored } from "../stored-values.ts";
 import type { CallTarget } from "./call-target.ts";
 import { findApprovalThread } from "./find-approval-thread.ts";
 
@@ -53,8 +62,15 @@ async function placeCall(
 ): Promise<
   Pick<CallRequest, "parameters" | "history" | "approvalThreadId"> & { threadId: string; messages?: ThreadMessage[] }
 > {
-  if (config.threadId !== undefined) return { threadId: config.threadId, parameters: toStored(parameters) };
   const { prompt: _prompt, messages: _messages, ...rest } = parameters;
+  if (config.whenBusy === "steer") {
+    if (config.threadId === undefined) throw invalid("threadId", 'is required with whenBusy: "steer"');
+    // Another run can take only a message that is in the input's `messages`. A system message would be left out silently.
+    const given = fromStored(toStored(messagesOfCall(parameters)), sdk) as ModelMessage[];
+    checkSteeringRequest({ messages: given }, undefined, undefined);
+    return { threadId: config.threadId, parameters: toStored(rest), messages: toThreadMessages(given) };
+  }
+  if (config.threadId !== undefined) return { threadId: config.threadId, parameters: toStored(parameters) };
   const readMessages = async (threadId: string) =>
     (await graph.getState({ ...config, threadId }))?.values.messages ?? [];
   const asking = await findApprovalThread(messagesOfCall(parameters), readMessages);

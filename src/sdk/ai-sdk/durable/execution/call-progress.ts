@@ -20,7 +20,7 @@ const minSavedChars = 2_048;
 export function readCurrentCall(state: DurableState, context: NodeContext): CurrentCall {
   const { call, messages } = state;
   const committed = call ? undefined : readCommittedCall(state);
-  if (committed?.progress.threadLength === messages.length) return committed;
+  if (committed && continuesCall(committed, messages)) return committed;
   const request = call ?? (committed && followingCall(committed.request)) ?? requestFromContext(context);
   const lengths = { historyLength: messages.length, threadLength: messages.length, responseLength: 0 };
   const progress = { seed: context.idempotencyKey, ...lengths, nextStep: initialStep };
@@ -54,6 +54,15 @@ export function followingCall(request: CallRequest): CallRequest {
     ...(optionsRunId && { optionsRunId }),
     ...origin,
   };
+}
+
+/** A caller awaits the whole call, which therefore continues after a steering message. In a chat, each message gets its own answer. */
+function continuesCall(
+  { request, progress: { threadLength } }: CurrentCall,
+  messages: DurableState["messages"],
+): boolean {
+  if (!request.caller || messages.length < threadLength) return messages.length === threadLength;
+  return messages.slice(threadLength).every(({ role }) => role === "user");
 }
 
 function requestFromContext({ context }: NodeContext): CallRequest {

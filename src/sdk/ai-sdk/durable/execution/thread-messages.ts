@@ -89,6 +89,20 @@ export function readPrompt(
   return shape ? restoreHistory(thread, shape, sdk) : joined;
 }
 
+/**
+ * Returns the messages that steering has added to a call after its first `responseLength` response messages.
+ *
+ * @param added The thread's messages after the call's own prompt.
+ */
+export function readSteeringMessages(added: readonly ThreadMessage[], responseLength: number): ModelMessage[] {
+  let responses = 0;
+  const steering = added.filter(({ role }) => {
+    if (role !== "user") responses++;
+    return role === "user" && responses === responseLength;
+  });
+  return toSettledMessages(steering);
+}
+
 function restoreHistory(
   thread: readonly ThreadMessage[],
   { parameter, length, differences }: HistoryShape,

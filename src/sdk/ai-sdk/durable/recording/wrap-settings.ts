@@ -21,11 +21,11 @@ export interface StepOptions {
 
 type Hook = (...args: Fields[]) => unknown;
 
-/** @param beforeStep Is awaited between two steps. */
+/** @param beforeStep Is awaited between two steps, and returns the messages to add to the prompt. */
 export function wrapSettings(
   settings: Fields,
   recorder: CallRecorder,
-  beforeStep?: (options: StepOptions) => Promise<void> | undefined,
+  beforeStep?: (options: StepOptions) => Promise<readonly ModelMessage[]>,
 ): Fields {
   checkSettings(settings);
   const { tools, toolApproval, experimental_refineToolInput: refiners, stopWhen, _internal } = settings;
@@ -63,14 +63,20 @@ export function wrapSettings(
       generateCallId: () => `call-${hashJson(recorder.options.seed, 24)}`,
       ...(_internal as Fields | undefined),
     },
-    async prepareStep(options: StepOptions & Fields) {
-      await beforeStep?.(options);
+    async prepareStep(given: StepOptions & Fields) {
+      const added = (await beforeStep?.(given)) ?? [];
+      const steered = added.length > 0 && { messages: [...(given.messages as ModelMessage[]), ...added] };
+      const options: StepOptions & Fields = { ...given, ...steered };
       await recorder.startStep(options.stepNumber);
       if (!recorder.isCommitted && beforeStep) recorder.isReplaying = false;
       const overrides = settings.prepareStep && (await prepareStep(settings.prepareStep as Prepare, options, recorder));
       const { model = options.model, ...rest } = (overrides ?? {}) as Fields;
       // The SDK passes the resolved model, in which a string ID or an older specification can no longer be recognized.
-      return { ...rest, model: models.wrap(model === options.model || model === null ? settings.model : model) };
+      return {
+        ...rest,
+        ...(rest.messages == null && steered),
+        model: models.wrap(model === options.model || model === null ? settings.model : model),
+      };
     },
   };
 }

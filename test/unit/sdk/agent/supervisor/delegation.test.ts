@@ -184,23 +184,26 @@ describe("a sub-agent in the background", () => {
     expect((await results()).map(textOf)).toEqual([expect.stringContaining('"facts on paid"')]);
   });
 
-  it.each([false, true])("survives a stop and a regeneration in a chat with steering: %s", async (steering) => {
-    const { lead, finishSearches, followUps, results, state } = await setUp({ runAs: "background" });
-    const handler = chatHandler(lead, { authorize: () => true, steering });
-    const chat = await TestChat.load(handler);
-    await chat.sendMessage({ text: "research tea" });
-    const slow = chat.sendMessage({ text: "slow" });
-    await until(async () => textOf((await state()).values.messages.at(-1)) === "slow", { what: "the slow turn" });
-    await handler(new Request(`${api}/c1/stop`, { method: "POST" }));
-    await slow;
-    await chat.sendMessage({ text: "hello" });
-    finishSearches();
-    await followUps(1);
-    expect((await TestChat.load(handler)).transcript.slice(-2)).toEqual(["hello", "Re: hello | News: facts on tea"]);
-    await chat.regenerate();
-    expect(chat.transcript.slice(-2)).toEqual(["hello", "News: facts on tea"]);
-    expect(await results()).toHaveLength(1);
-  });
+  it.each(["interrupt", "steer"] as const)(
+    "survives a stop and a regeneration in a chat with whenBusy: %s",
+    async (whenBusy) => {
+      const { lead, finishSearches, followUps, results, state } = await setUp({ runAs: "background" });
+      const handler = chatHandler(lead, { authorize: () => true, whenBusy });
+      const chat = await TestChat.load(handler);
+      await chat.sendMessage({ text: "research tea" });
+      const slow = chat.sendMessage({ text: "slow" });
+      await until(async () => textOf((await state()).values.messages.at(-1)) === "slow", { what: "the slow turn" });
+      await handler(new Request(`${api}/c1/stop`, { method: "POST" }));
+      await slow;
+      await chat.sendMessage({ text: "hello" });
+      finishSearches();
+      await followUps(1);
+      expect((await TestChat.load(handler)).transcript.slice(-2)).toEqual(["hello", "Re: hello | News: facts on tea"]);
+      await chat.regenerate();
+      expect(chat.transcript.slice(-2)).toEqual(["hello", "News: facts on tea"]);
+      expect(await results()).toHaveLength(1);
+    },
+  );
 
   it("is approved in the chat", async () => {
     const { lead, searches, finishSearches, followUps, state } = await setUp({ runAs: "background" });
