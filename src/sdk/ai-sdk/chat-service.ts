@@ -20,7 +20,7 @@ import {
 } from "./messages/split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./messages/ui-messages.ts";
 import { approvalOf, type MessagePart, type Visibility } from "./messages/ui-parts.ts";
-import { parseChatSubmission } from "./parse-chat-submission.ts";
+import { type MessageSubmission, parseChatSubmission } from "./parse-chat-submission.ts";
 import { readHistoryUpdate } from "./read-history-update.ts";
 import { type AnswerOptions, AssistantAnswerStream, type ChatClient } from "./ui-stream/assistant-answer-stream.ts";
 import { deferResponse } from "./ui-stream/deferred-response.ts";
@@ -126,6 +126,8 @@ export class ChatService {
     for (let round = 0; round < maxDecisions; round++) {
       const action = decideChatAction(state, event, this.#options);
       if (action.kind === "reject") throw action.error;
+      if (action.kind === "cancel-runs" && isNewMessage(event, state) && (await thread.isAnswerInterrupted()))
+        return await this.#decide(thread, { ...event, isResent: true });
       if (action.kind === "cancel-runs") await thread.cancelRuns(action.runIds);
       else if (action.kind === "cancel-pause") await thread.cancelRuns([action.runId]);
       else return { state, action };
@@ -205,6 +207,10 @@ async function loadFor(thread: ChatThread, event: ChatEvent): Promise<ChatState>
   if (event.kind !== "send") return await thread.load();
   const state = await thread.loadIfFinished();
   return state && !state.messages.some(({ id }) => id === event.message.id) ? state : await thread.load();
+}
+
+function isNewMessage(event: ChatEvent, { messages }: ChatState): event is MessageSubmission {
+  return event.kind === "send" && !event.isResent && !messages.some(({ id }) => id === event.message.id);
 }
 
 function isBusy(conversation: ChatConversation): boolean {

@@ -15,6 +15,7 @@ import { ChildAgentProgress } from "./child-agent-progress.ts";
 import { type ChatState, splitInterrupts } from "./conversation/chat-state.ts";
 import { ChatStateReader } from "./conversation/chat-state-reader.ts";
 import { readRevision } from "./conversation/history-revision.ts";
+import { isAnswerInterrupted } from "./is-answer-interrupted.ts";
 import type { ChatConversation } from "./messages/split-chat-turns.ts";
 
 const heldCheckIntervalMs = 500;
@@ -100,6 +101,10 @@ export class ChatThread {
       // The run's feed reports a store that stays unreachable.
       return false;
     }
+  }
+
+  isAnswerInterrupted(): Promise<boolean> {
+    return isAnswerInterrupted(this.#thread, this.#threadId);
   }
 
   /** Cancels runs in the given order, whether they are queued, running or paused, and waits until they have ended. */

@@ -10,7 +10,7 @@ import { findPosted, resentByField } from "./ui-stream/ui-stream-protocol.ts";
 export interface MessageSubmission {
   readonly kind: "send" | "edit" | "regenerate";
   readonly message: AgentMessage & { readonly id: string };
-  /** Set if the user wrote the message while the handler was unreachable. */
+  /** Set if the user wrote the message while the handler was unreachable, or before the answer had recovered from that. */
   readonly isResent?: true;
 }
 

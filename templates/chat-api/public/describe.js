@@ -54,12 +54,16 @@ export function describeFailure({ runId }) {
   return `The assistant could not finish its answer. Reference: ${runId}`;
 }
 
-/** Returns the text of the status line. `error` is the chat's own, which has a code if the server has refused a request. */
-export function describeStatus({ isOffline, isStale = false }, error, hasStopFailed) {
-  const stop = hasStopFailed ? " The answer was not stopped." : "";
+/**
+ * Returns the text of the status line. `error` is the chat's own, which has a code if the server has refused a request.
+ * `stopState` is `stopping` or `failed` after a click on Stop.
+ */
+export function describeStatus({ isOffline, isStale = false, hasLostDecision = false }, error, stopState) {
+  const stop = { stopping: " Stopping…", failed: " The answer was not stopped." }[stopState] ?? "";
   if (isOffline) return `The connection was lost. Reconnecting…${stop}`;
   if (isStale) return `The chat could not be updated. Trying again…${stop}`;
-  if (hasStopFailed) return stop.trim();
+  if (stop) return stop.trim();
+  if (hasLostDecision) return refusals.Conflict;
   if (!error?.code || error.code === "Unavailable") return "";
   return refusals[error.code] ?? "Something went wrong on our side. Try it again.";
 }

@@ -13,7 +13,8 @@ export function listRows(messages, { outbox, failure, isPending = false }, isBus
   });
   const isUnsent = ({ message, delivery }) => message.role === "user" && delivery === "unsent";
   const sent = rows.filter((row) => !isUnsent(row));
-  const lastAnswer = sent.findLastIndex(({ message }) => message.role !== "user");
+  // The response to a queued message starts at once, so an answer without parts has not begun yet.
+  const lastAnswer = sent.findLastIndex(({ message }) => message.role !== "user" && message.parts.length > 0);
   const noted = sent.map((row, index) => {
     const endsTurn = sent[index + 1]?.message.role !== "assistant";
     const mayContinue = (isBusy || isPending) && index >= lastAnswer;

@@ -8,7 +8,7 @@ import { followEnd, ignoreDoubleClicks, loadWithRetries, openChatId } from "./ta
 const $ = (selector) => document.querySelector(selector);
 let chat;
 let sync = { isOffline: false, outbox: new Map() };
-let hasStopFailed = false;
+let stopState;
 
 function render() {
   if (!chat) return;
@@ -26,8 +26,8 @@ function render() {
   }
   while (list.children.length > rows.length) list.lastChild.remove();
   list.ariaBusy = isBusy && !sync.isOffline;
-  hasStopFailed &&= isBusy || sync.isPending;
-  $("output").textContent = describeStatus(sync, chat.error, hasStopFailed);
+  if (stopState === "failed" && !isBusy && !sync.isPending) stopState = undefined;
+  $("output").textContent = describeStatus(sync, chat.error, stopState);
 }
 
 function drawMessage({ message, delivery, note }) {
@@ -75,15 +75,14 @@ function create(tag, className, ...children) {
 }
 
 function say(text) {
-  hasStopFailed = false;
+  stopState = undefined;
   if (text.trim()) void chat.sendMessage({ parts: [{ type: "text", text }] });
 }
 
 async function stop() {
-  hasStopFailed = false;
-  await chat.stop().catch(() => {
-    hasStopFailed = true;
-  });
+  stopState = "stopping";
+  render();
+  stopState = await chat.stop().catch(() => "failed");
   render();
 }
 

@@ -56,8 +56,7 @@ export class PlainChat {
   resumeStream() {
     return this.#read(async (request) => {
       const chunks = await this.#transport.reconnectToStream(request);
-      // The server answers again, but a decision that has lost to another stays lost.
-      if (chunks && this.error?.code !== "Conflict") this.clearError();
+      if (chunks) this.clearError();
       return chunks;
     });
   }

@@ -17,13 +17,13 @@ const suggestions = ["Refund order 7", "Remember that I prefer email", "What do 
 export function Conversation({ chat, sync }: { chat: ConnectedChat; sync: ChatSyncState }) {
   const { messages, status, error, sendMessage, addToolApprovalResponse, regenerate } = useChat({ chat });
   const { isOffline, isPending, failure } = sync;
-  const [hasStopFailed, setHasStopFailed] = useState(false);
+  const [stopState, setStopState] = useState<"stopping" | "failed">();
   const isBusy = status === "submitted" || status === "streaming";
-  if (hasStopFailed && !isBusy && !isPending) setHasStopFailed(false);
+  if (stopState === "failed" && !isBusy && !isPending) setStopState(undefined);
   const { sent, unsent } = listRows(messages, sync, isBusy);
 
   function say(text: string) {
-    setHasStopFailed(false);
+    setStopState(undefined);
     if (text.trim()) void sendMessage({ text });
   }
 
@@ -34,8 +34,11 @@ export function Conversation({ chat, sync }: { chat: ConnectedChat; sync: ChatSy
   }
 
   function stop() {
-    setHasStopFailed(false);
-    chat.stop().catch(() => setHasStopFailed(true));
+    setStopState("stopping");
+    chat.stop().then(
+      () => setStopState(undefined),
+      () => setStopState("failed"),
+    );
   }
 
   function renderRow(row: Row) {
@@ -60,7 +63,7 @@ export function Conversation({ chat, sync }: { chat: ConnectedChat; sync: ChatSy
         )}
         {unsent.map(renderRow)}
       </main>
-      <output>{describeStatus(sync, error, hasStopFailed)}</output>
+      <output>{describeStatus(sync, error, stopState)}</output>
       <nav aria-label="Suggestions">
         {suggestions.map((text) => (
           <Button key={text} label={text} onClick={() => say(text)} />

@@ -49,8 +49,24 @@ interface Site {
 }
 
 /** The outcome of these depends on the agent, the store and the process that executes. */
-export const backendChecks = [checkIdentities, checkStop, checkLostResponses, checkLongAnswer, checkFailures];
-export const allChecks = [...backendChecks, checkUnsent, checkOtherUser, checkRetry, checkInput, checkRefusals];
+export const backendChecks = [
+  checkIdentities,
+  checkStop,
+  checkLostResponses,
+  checkLongAnswer,
+  checkFailures,
+  checkQueue,
+];
+export const allChecks = [
+  ...backendChecks,
+  checkUnsent,
+  checkOtherUser,
+  checkRetry,
+  checkInput,
+  checkRefusals,
+  checkUnsentDecision,
+  checkHungServer,
+];
 
 export async function expectTruthfulChat(site: Site, checks = allChecks): Promise<void> {
   for (const check of checks) {
@@ -64,8 +80,8 @@ export async function expectTruthfulChat(site: Site, checks = allChecks): Promis
   }
 }
 
-/** Kills the server in the middle of an answer, and resends a message before the next server has finished that answer. */
-export async function expectResendToKeepAnswer(
+/** Kills the server in the middle of an answer, and sends a new message and an unsent one before the next server has finished it. */
+export async function expectRestartToKeepAnswer(
   site: Pick<Site, "browser" | "url">,
   server: { kill(): Promise<unknown>; start(env: { STORY_ENDS: string }): Promise<Child>; reloadsPage: boolean },
 ): Promise<void> {
@@ -80,11 +96,15 @@ export async function expectResendToKeepAnswer(
 
   const restarted = await server.start({ STORY_ENDS: "1" });
   if (server.reloadsPage) await tab.page.waitForSelector("body:not(.before-restart) .unsent", { timeout: 120_000 });
+  await tab.expectTexts("output", [""]);
+  await tab.say("Anyone?");
+  await tab.see("Anyone?", ".user:not(.sending, .unsent)");
   await tab.press("Resend");
   await tab.see("Hello", ".user:not(.sending, .unsent)");
   const [, pid] = await restarted.line(/The story waits in process (\d+)/, { timeoutMs: 120_000 });
   process.kill(Number(pid), "SIGUSR2");
-  await tab.expectTexts("main[aria-busy=false] > *", ["Tell a story", "Once upon a time. The end.", "Hello", question]);
+  const story = ["Tell a story", "Once upon a time. The end."];
+  await tab.expectTexts("main[aria-busy=false] > *", [...story, "Anyone?", question, "Hello", question]);
   await tab.expectTexts("output", [""]);
   await context.close();
 }
@@ -158,7 +178,7 @@ async function checkStop(tab: Tab, site: Site): Promise<void> {
   await tab.expectTexts("main[aria-busy=true] .badge", ["Not run", "Running"]);
   await tab.press("Stop");
   await tab.expectTexts(".badge", ["Not run", "May have taken effect"]);
-  await tab.expectTexts(".note", ["This answer was not finished.", "This answer was not finished."]);
+  await tab.expectTexts(".note", ["This answer was stopped.", "This answer was stopped."]);
   await tab.expectLayout(`${site.name}-stopped`);
   await tab.page.reload();
   await tab.expectTexts(".badge", ["Not run", "May have taken effect"]);
@@ -312,6 +332,62 @@ async function checkFailures(tab: Tab, site: Site, context: BrowserContext): Pro
   approved.resolve();
   await late.expectTexts(".badge", ["Done", "Done"]);
   await late.expectTexts("output", ["The chat had changed meanwhile, so that had no effect."]);
+}
+
+/** While a refund runs, another tab's rejection loses, and two messages wait for their turns. */
+async function checkQueue(tab: Tab, site: Site, context: BrowserContext): Promise<void> {
+  await tab.say("Refund order 3");
+  const late = await Tab.open(site, context, tab.page.url());
+  await late.see("Needs approval", ".tool");
+  const approved = Promise.withResolvers<void>();
+  await late.page.route("**/api/chat", (route) => approved.promise.then(() => route.continue()));
+  await late.press("Reject");
+  await tab.press("Approve");
+  await tab.expectTexts(".badge", ["Running"]);
+  approved.resolve();
+  await late.expectTexts("main[aria-busy=true] .badge", ["Running"]);
+  expect(await late.texts("output")).toEqual(["The chat had changed meanwhile, so that had no effect."]);
+
+  await tab.page.evaluate(`new MutationObserver(() => {
+    window.hasShownNote ||= document.querySelector(".note") !== null;
+  }).observe(document.body, { childList: true, subtree: true })`);
+  for (const text of ["First", "Second", "Third"]) {
+    await tab.say(text);
+    await tab.see(text, ".user:not(.sending, .unsent)");
+  }
+  expect(await tab.page.evaluate("window.hasShownNote")).toBe(false);
+  await tab.press("Stop");
+  await tab.see("This answer was stopped.", "main[aria-busy=false] .note");
+}
+
+async function checkUnsentDecision(tab: Tab, site: Site): Promise<void> {
+  await tab.say("Refund order 12");
+  await tab.see("Needs approval", ".tool");
+  let losesPosts = true;
+  await tab.page.route("**/api/chat", (route) => (losesPosts ? route.abort() : route.continue()));
+  await tab.press("Approve");
+  await tab.expectTexts(".badge", ["Approval not sent"]);
+  losesPosts = false;
+  await tab.say("Hello");
+  await tab.expectTexts("main[aria-busy=false] > p", ["Refund order 12", "Order 12 is refunded.", "Hello", question]);
+  await tab.expectTexts(".badge", ["Done"]);
+  expect(countRefunds(site, 12)).toBe(1);
+}
+
+/** The server accepts connections, but answers nothing until it recovers. */
+async function checkHungServer(tab: Tab): Promise<void> {
+  await tab.say("Hello");
+  await tab.see("Which order number", "main[aria-busy=false]");
+  let isHung = true;
+  await tab.page.route("**/api/chat**", (route) => (isHung ? undefined : route.continue()));
+  await tab.say("Anyone?");
+  await tab.expectTexts("output", ["The connection was lost. Reconnecting…"]);
+  await tab.press("Stop");
+  await tab.see("Stopping…", "output");
+  await tab.see("The answer was not stopped.", "output");
+  isHung = false;
+  await tab.expectTexts("main[aria-busy=false] > p", ["Hello", question, "Anyone?", question]);
+  await tab.expectTexts("output", [""]);
 }
 
 async function checkRetry(tab: Tab, site: Site): Promise<void> {

@@ -23,7 +23,7 @@ import { createProject } from "../../support/project.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { ConsolePage } from "../console/console-page.ts";
 import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
-import { addScriptedCases, expectResendToKeepAnswer, expectTruthfulChat } from "./starter-chat-checks.ts";
+import { addScriptedCases, expectRestartToKeepAnswer, expectTruthfulChat } from "./starter-chat-checks.ts";
 import { expectRefundToResume, expectToFitWindow, linkPrograms, userEnv } from "./starter-project.ts";
 
 const timeoutMs = 400_000;
@@ -162,7 +162,7 @@ it(
       await server.stop(20_000);
     };
     const start = (env: object) => serve(cwd, "dev", port, env);
-    await expectResendToKeepAnswer({ browser, url }, { kill, start, reloadsPage: true });
+    await expectRestartToKeepAnswer({ browser, url }, { kill, start, reloadsPage: true });
   },
   timeoutMs,
 );

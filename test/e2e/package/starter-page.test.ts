@@ -16,7 +16,7 @@ import {
   addScriptedCases,
   allChecks,
   backendChecks,
-  expectResendToKeepAnswer,
+  expectRestartToKeepAnswer,
   expectTruthfulChat,
 } from "./starter-chat-checks.ts";
 import { configure, expectToFitWindow, init, startApplication, startWorker } from "./starter-project.ts";
@@ -156,7 +156,7 @@ it(
 );
 
 it(
-  "a message that is resent after a restart waits for the interrupted answer",
+  "a message that is sent or resent after a restart waits for the interrupted answer",
   async () => {
     const [cwd, port] = [await init(runtimes()[0]!), await freePort()];
     addScriptedCases(cwd);
@@ -165,7 +165,7 @@ it(
       configure(cwd, `STORY_ENDS=${STORY_ENDS}`);
       return (await startApplication(cwd, "node", port)).backend;
     };
-    await expectResendToKeepAnswer({ browser, url }, { kill: () => backend.kill(), start, reloadsPage: false });
+    await expectRestartToKeepAnswer({ browser, url }, { kill: () => backend.kill(), start, reloadsPage: false });
   },
   timeoutMs,
 );

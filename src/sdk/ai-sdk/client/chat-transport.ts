@@ -11,7 +11,7 @@ import {
 } from "../ui-stream/ui-stream-protocol.ts";
 import type { ChatMessage } from "./merge-history.ts";
 import { reconnectingFetch } from "./reconnecting-fetch.ts";
-import type { Fetch } from "./reconnection.ts";
+import { type Fetch, sendWithTimeout, silenceMs } from "./reconnection.ts";
 import type { SyncTracker } from "./sync-tracker.ts";
 
 interface RequestOptions {
@@ -27,20 +27,33 @@ interface SendOptions extends RequestOptions {
   readonly body?: object | undefined;
 }
 
+/** A post's timeout allows for an upload at 10 kB/s. */
+const uploadCharsPerMs = 10;
+
 export class ChatTransport {
   /** The handler sends a resumed answer from its start. */
   readonly resumeStreamIsReplay = true;
   readonly #api: string;
   readonly #fetch: Fetch;
   readonly #tracker: SyncTracker;
+  readonly #resend: (messageId: string) => Promise<unknown>;
   #requests = 0;
   #open = 0;
   #posting: Promise<unknown> | undefined;
+  /** The latest post of decisions. */
+  #deciding: Promise<unknown> | undefined;
   #resuming: Promise<unknown> | undefined;
 
-  constructor(api: string, fetch: Fetch, tracker: SyncTracker) {
+  /** @param resend Posts an unsent message through the chat, and resolves once the server has accepted or rejected it. */
+  constructor(api: string, fetch: Fetch, tracker: SyncTracker, resend: (messageId: string) => Promise<unknown>) {
     this.#api = api;
-    this.#fetch = reconnectingFetch({ fetch });
+    this.#resend = resend;
+    this.#fetch = reconnectingFetch({
+      fetch(url, init) {
+        const uploadMs = String(init?.body ?? "").length / uploadCharsPerMs;
+        return sendWithTimeout(fetch, String(url), { ...init, signal: init!.signal! }, silenceMs + uploadMs);
+      },
+    });
     this.#tracker = tracker;
   }
 
@@ -54,9 +67,14 @@ export class ChatTransport {
     return this.#open > 0;
   }
 
-  /** Resolves once the server has accepted or rejected the latest post. */
+  /** Resolves once the server has accepted or rejected every post so far. */
   async waitForPost(): Promise<void> {
     await this.#posting;
+  }
+
+  /** Like `waitForPost`, but not for the messages, which may themselves be waiting for the decisions. */
+  async waitForDecisions(): Promise<void> {
+    await this.#deciding?.catch(() => undefined);
   }
 
   /** Resolves once the latest request for the answer in progress has a response, or has failed. */
@@ -74,10 +92,15 @@ export class ChatTransport {
     // The history cannot tell whether an edit or a regeneration has arrived, so those are never sent again.
     const isResendable =
       options.trigger === "submit-message" && (message?.role === "assistant" || messageId === undefined);
-    const resentBy = outbox.has(message?.id) || (isResendable && isOffline) ? this.#tracker.viewer : undefined;
+    const decisionIds = isResendable && message?.role === "user" ? this.#tracker.listDecisions() : [];
+    const isDelayed = outbox.has(message?.id) || (isResendable && isOffline) || decisionIds.length > 0;
+    const resentBy = isDelayed ? this.#tracker.viewer : undefined;
     const body = JSON.stringify({ ...fields, id, messages: [message], trigger, messageId, [resentByField]: resentBy });
-    const posting = this.#request(this.#api, options, { method: "POST", body });
-    this.#posting = posting.catch(() => undefined);
+    const post = () => this.#request(this.#api, options, { method: "POST", body });
+    this.#tracker.recordNewPost();
+    const posting = decisionIds.length > 0 ? this.#sendDecisions(decisionIds).then(post) : post();
+    this.#posting = Promise.allSettled([this.#posting, posting]).then(() => undefined);
+    if (message?.role === "assistant") this.#deciding = posting;
     if (isResendable && message) this.#tracker.recordPost(message, { headers, body: fields }, posting);
     const chunks = await posting;
     this.#tracker.recordAcceptance(message.id);
@@ -94,6 +117,17 @@ export class ChatTransport {
     // The user has sent a message meanwhile, and its response takes over.
     await chunks?.cancel();
     return null;
+  }
+
+  /** A new message withdraws the requests that are still open, so it must not overtake their decisions. Throws if one may yet arrive. */
+  async #sendDecisions(messageIds: readonly string[]): Promise<void> {
+    for (const id of messageIds) {
+      await this.#resend(id);
+      await this.#deciding?.catch((thrown: unknown) => {
+        const isRefused = AgentmaticError.is(thrown, "Conflict", "InvalidArgument", "PermissionDenied");
+        if (!isRefused && this.#tracker.state.outbox.has(id)) throw thrown;
+      });
+    }
   }
 
   /** If the latest answer has failed, returns its question for `regenerate()`, skipping any unsent messages that follow it. */

@@ -1,14 +1,16 @@
 /** Sets up a page's chat: its transport, its history, and how it stops and resends. */
 import { invalid } from "../../../errors.ts";
+import { systemPorts } from "../../../ports.ts";
+import { orTimeout } from "../../../util/stream-keepalive.ts";
 import { watchParameter } from "../ui-stream/ui-stream-protocol.ts";
 import { approvalsAreAnswered } from "./approvals-are-answered.ts";
 import { ChatTransport, chatUrl, requireSuccess } from "./chat-transport.ts";
 import { mergeHistory } from "./merge-history.ts";
 import { findLocalStorage, OutboxStorage, type WebStorage } from "./outbox-storage.ts";
-import { type Fetch, sendWithRetries, sendWithTimeout } from "./reconnection.ts";
+import { type Fetch, sendWithRetries, sendWithTimeout, silenceMs, timedOutError } from "./reconnection.ts";
 import { type ChatSyncState, SyncTracker } from "./sync-tracker.ts";
 import { discard, resend } from "./unsent-posts.ts";
-import { type ConnectableChat, type Update, watchHistory } from "./watch-history.ts";
+import { type ConnectableChat, type Connection, type Update, watchHistory } from "./watch-history.ts";
 
 /** Options for `connectChat`. It passes any others, such as `onData` and `onToolCall`, to the chat's constructor. */
 export interface ConnectChatOptions {
@@ -39,11 +41,14 @@ export interface ConnectChatOptions {
 const defaultPollMs = 2_000;
 /** Enough to get past a replica that is shutting down. */
 const maxRequestRetries = 3;
+/** How long `stop()` tries while the server is already known not to respond. */
+const offlineStopMs = 3_000;
 
 /**
  * Loads a chat from a `chatHandler`, and returns an instance of your framework's `Chat` class. It resumes an answer in
  * progress, reconnects, and sends approvals and the results of browser tools. While idle, it shows what happens elsewhere:
- * a staff decision, a background agent's progress and result, or another tab's turn. Its `stop()` cancels the answer.
+ * a staff decision, a background agent's progress and result, or another tab's turn. Its `stop()` cancels the answer, and
+ * rejects if the server does not confirm that in time.
  * Its `resend(messageId)` posts an unsent message or decision again, unless the history shows that it has arrived,
  * and `discard(messageId)` deletes it.
  *
@@ -86,8 +91,8 @@ export async function connectChat<Class extends new (init: never) => Connectable
     (viewer) => (storage ? new OutboxStorage(storage, api, init.id, viewer) : undefined),
   );
   const send = tracker.watchConnection(ownFetch);
-  const request = async (url: string, method: string) => {
-    const sendOnce = () => sendWithTimeout(send, url, { method, signal });
+  const request = async (url: string, method: string, timeoutMs?: number) => {
+    const sendOnce = () => sendWithTimeout(send, url, { method, signal }, timeoutMs);
     return await requireSuccess(await sendWithRetries(sendOnce, method === "GET" ? maxRequestRetries : 0, signal));
   };
   const load = async (revision = ""): Promise<Update> => {
@@ -99,24 +104,26 @@ export async function connectChat<Class extends new (init: never) => Connectable
   };
   const first = await load();
   tracker.recordHistory(first);
-  const transport = new ChatTransport(api, send, tracker);
+  const transport = new ChatTransport(api, send, tracker, (messageId) => resend(connection, messageId));
   const messages = structuredClone(mergeHistory([], first.messages ?? [], tracker.state.outbox));
   const chat = new ChatClass({ sendAutomaticallyWhen: approvalsAreAnswered, ...init, messages, transport } as never);
   const disconnect = chat.stop.bind(chat);
   signal.addEventListener("abort", () => void disconnect(), { once: true });
   // A mere disconnection would be undone by the next poll.
   chat.stop = async () => {
+    const timeoutMs = tracker.state.isOffline ? offlineStopMs : silenceMs;
     // A stop that overtook its message would find nothing to cancel.
-    await transport.waitForPost();
-    await request(chatUrl(api, init.id, "stop"), "POST");
+    const posted = transport.waitForPost().then(() => true);
+    if (!(await orTimeout(posted, systemPorts.timers, timeoutMs))) throw timedOutError();
+    await request(chatUrl(api, init.id, "stop"), "POST", timeoutMs);
     await disconnect();
   };
-  const connection = { chat, transport, tracker, load };
+  const connection: Connection = { chat, transport, tracker, load };
   const { onError } = init as { readonly onError?: (error: Error) => void };
   // It rejects only when the signal aborts.
   watchHistory({ ...connection, first, pollMs, maxPollMs, signal, onError }).catch(() => undefined);
   return Object.assign(chat as InstanceType<Class>, {
-    resend: (messageId: string) => resend(connection, messageId),
+    resend: async (messageId: string) => await (await resend(connection, messageId)).answering,
     discard: (messageId: string) => discard(connection, messageId),
   });
 }

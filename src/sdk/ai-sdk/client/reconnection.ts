@@ -119,15 +119,22 @@ export async function sendWithRetries(
   return await send();
 }
 
+/** The request is aborted with the error that is thrown, so `send` can tell a timeout from a cancellation. */
 export async function sendWithTimeout(
   send: Fetch,
   url: string,
   init: RequestInit & { signal: AbortSignal },
+  timeoutMs: number = silenceMs,
 ): Promise<Response> {
   const timedOut = new AbortController();
   const signal = AbortSignal.any([init.signal, timedOut.signal]);
-  const response = await orTimeout(send(url, { ...init, signal }), systemPorts.timers, silenceMs);
+  const response = await orTimeout(send(url, { ...init, signal }), systemPorts.timers, timeoutMs);
   if (response) return response;
-  timedOut.abort();
-  throw new TypeError("The network request to the chat timed out.");
+  const error = timedOutError();
+  timedOut.abort(error);
+  throw error;
+}
+
+export function timedOutError(): TypeError {
+  return new TypeError("The network request to the chat timed out.");
 }

@@ -1,4 +1,5 @@
 /** Tracks how far a page and its server agree: the connection, the posts that have not been accepted, and a failed answer. */
+import { AgentmaticError } from "../../../errors.ts";
 import type { AnswerFailure, HistoryUpdate } from "../ui-stream/ui-stream-protocol.ts";
 import { answersOpenRequest, type ChatMessage } from "./merge-history.ts";
 import type { OutboxStorage } from "./outbox-storage.ts";
@@ -6,7 +7,7 @@ import { type Fetch, unavailableStatuses } from "./reconnection.ts";
 
 /** What a page must show beside its messages, so that it claims nothing that has not happened. */
 export interface ChatSyncState {
-  /** Whether the latest request has failed to reach the handler. */
+  /** Whether the latest request has failed to reach the handler, or has timed out. */
   readonly isOffline: boolean;
   /** What the server has not accepted yet, by message ID. Pass the ID of an `unsent` one to the chat's `resend` or `discard`. */
   readonly outbox: ReadonlyMap<string, OutboxEntry>;
@@ -16,6 +17,8 @@ export interface ChatSyncState {
   readonly isPending?: true | undefined;
   /** Set while the handler answers the polls with an error, so that the messages may be out of date. */
   readonly isStale?: true | undefined;
+  /** Set if the server has refused a decision because its request was no longer open. The next post clears it. */
+  readonly hasLostDecision?: true | undefined;
 }
 
 interface OutboxEntry {
@@ -53,7 +56,7 @@ export class SyncTracker {
         this.#update({ isOffline: unavailableStatuses.includes(response.status) });
         return response;
       } catch (thrown) {
-        if (thrown instanceof TypeError) this.#update({ isOffline: true });
+        if (thrown instanceof TypeError || init?.signal?.reason instanceof TypeError) this.#update({ isOffline: true });
         throw thrown;
       }
     };
@@ -65,7 +68,19 @@ export class SyncTracker {
     const entry = { message, options, status: "sending" } as const;
     this.#storage?.save(message, options.body);
     put(entry);
-    posting.catch(() => this.state.outbox.get(message.id) === entry && put({ ...entry, status: "unsent" }));
+    posting.catch((thrown: unknown) => {
+      if (this.state.outbox.get(message.id) === entry) put({ ...entry, status: "unsent" });
+      if (message.role !== "user" && AgentmaticError.is(thrown, "Conflict")) this.#update({ hasLostDecision: true });
+    });
+  }
+
+  recordNewPost(): void {
+    this.#update({ hasLostDecision: undefined });
+  }
+
+  /** Lists the IDs of the messages whose decisions or tool results the server has not accepted. */
+  listDecisions(): string[] {
+    return [...this.state.outbox].filter(([, { message }]) => message.role !== "user").map(([id]) => id);
   }
 
   recordAcceptance(messageId: string): void {

@@ -7,8 +7,14 @@ interface Locks {
   request(name: string, callback: () => Promise<void>): Promise<void>;
 }
 
-/** Resends under a lock that all tabs share, so that a second tab finds the message in the history and does not post it again. */
-export async function resend(connection: Connection, messageId: string): Promise<void> {
+/**
+ * Resends under a lock that all tabs share, so that a second tab finds the message in the history and does not post it again. Resolves
+ * once the server has accepted or rejected the post. `answering` lasts until the end of its response.
+ */
+export async function resend(
+  connection: Connection,
+  messageId: string,
+): Promise<{ readonly answering: Promise<void> | undefined }> {
   const { chat, transport, tracker } = connection;
   let answering: Promise<void> | undefined;
   const post = async () => {
@@ -21,10 +27,10 @@ export async function resend(connection: Connection, messageId: string): Promise
     const replacement = isQuestion ? [] : [message];
     chat.messages = (chat.messages as ChatMessage[]).flatMap((each) => (each.id === messageId ? replacement : each));
     answering = chat.sendMessage(isQuestion ? (message as never) : undefined, options);
-    await transport.waitForPost();
+    await (isQuestion ? transport.waitForPost() : transport.waitForDecisions());
   };
   await withLockIfAvailable(`agentmatic-resend:${messageId}`, post);
-  await answering;
+  return { answering };
 }
 
 /**

@@ -22,6 +22,10 @@ export interface ChatConversation {
   readonly undelivered?: number;
   /** The messages whose runs were stopped before they started. They get no answer of their own. */
   readonly keptIds?: ReadonlySet<string | undefined>;
+  /** Set if the latest answer has failed. */
+  readonly failure?: object | undefined;
+  /** The questions whose runs were cancelled after they had started. A later run may have answered them since. */
+  readonly stoppedIds?: ReadonlySet<string | undefined>;
 }
 
 /** A user message and everything that follows it up to the next one. The UI shows `replies` as one message. */

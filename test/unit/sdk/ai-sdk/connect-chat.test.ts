@@ -4,6 +4,7 @@ import { AbstractChat, type ChatInit, type ChatState, isToolUIPart, type UIMessa
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { Agent, MemorySaver, tool } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { type ChatSyncState, type ConnectChatOptions, connectChat } from "../../../../src/sdk/ai-sdk/client/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";
@@ -241,6 +242,79 @@ describe("a post that fails", () => {
     await page.chat.resend(id!);
     expect(page.transcript()).toEqual(["tips", "tool-tip: paid | tool-tip: output-denied | Paid."]);
     expect([page.desk.paid, page.statuses()]).toEqual([["tip"], []]);
+  });
+
+  test.each(["requests", "responses"] as const)(
+    "sends a decision before later messages, after lost %s",
+    async (loses) => {
+      const page = await openFlakyPage();
+      await page.chat.sendMessage({ text: "tips" });
+      page.network.loses = loses;
+      for (const approved of [true, false]) await page.decide(approved);
+      await expect.poll(page.statuses).toEqual(["unsent"]);
+      await page.chat.sendMessage({ text: "one" });
+      expect(page.statuses()).toEqual(["unsent", "unsent"]);
+      page.chat.discard(page.ids()[1]!);
+      page.network.loses = "nothing";
+      await page.chat.sendMessage({ text: "two" });
+      await expect
+        .poll(page.transcript)
+        .toEqual(["tips", "tool-tip: paid | tool-tip: output-denied | Paid.", "two", "Hello."]);
+      expect([page.desk.paid, page.statuses()]).toEqual([["tip"], []]);
+    },
+  );
+
+  test("reports a decision that has lost until the next post, and sends the message behind it", async () => {
+    const desk = createDesk();
+    const decided = Promise.withResolvers<void>();
+    const first = await openPage(desk.customer);
+    await first.chat.sendMessage({ text: "tips" });
+    const late = await openPage(async (request) => {
+      if (request.method === "POST") await decided.promise;
+      return await desk.customer(request);
+    });
+    for (const page of [late, first]) for (const _call of [1, 2]) await page.decide(page === first);
+    await expect.poll(first.transcript).toEqual(["tips", "tool-tip: paid | tool-tip: paid | Paid."]);
+    const sending = late.chat.sendMessage({ text: "hi" });
+    await expect.poll(() => late.sync.outbox.size).toBe(2);
+    decided.resolve();
+    await sending;
+    await late.catchUp();
+    expect([late.chat.messages.length, late.sync.hasLostDecision]).toEqual([4, true]);
+    await late.chat.sendMessage({ text: "hi" });
+    expect(late.sync.hasLostDecision).toBeUndefined();
+  });
+
+  test("is reported if the server hangs, and stop() then gives up", async () => {
+    const desk = createDesk();
+    let isHung = false;
+    const page = await openPage((request) =>
+      isHung
+        ? new Promise((_resolve, reject) =>
+            request.signal.addEventListener("abort", () => reject(request.signal.reason)),
+          )
+        : desk.customer(request),
+    );
+    const timeouts: (() => void)[] = [];
+    const { after } = systemPorts.timers;
+    using _timers = vi
+      .spyOn(systemPorts.timers, "after")
+      .mockImplementation(
+        (ms, run) => (isHung && ms >= 3_000 ? timeouts.push(run) && (() => undefined) : after(ms, run)) as never,
+      );
+    const expire = () => timeouts.splice(0).forEach((run) => void run());
+    isHung = true;
+    const sending = page.chat.sendMessage({ text: "hi" });
+    await until(() => page.sync.outbox.size > 0, { what: "the post" });
+    expire();
+    await until(() => page.sync.isOffline, { what: "the report" });
+    const stopping = page.chat.stop();
+    timeouts.pop()!();
+    await expect(stopping).rejects.toThrow(TypeError);
+    isHung = false;
+    expire();
+    await sending;
+    expect([page.transcript(), page.sync.isOffline]).toEqual([["hi", "Hello."], false]);
   });
 
   test("is not repeated if only its response was lost", async () => {

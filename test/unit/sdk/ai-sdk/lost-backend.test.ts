@@ -136,3 +136,37 @@ it("marks a later step of a durable agent as stopped, and again after the answer
   await graph.invoke({ messages: [{ role: "user", content: "Again" }] }, { threadId, timeout: 10_000 });
   expect(JSON.stringify(model.requests.at(-1).prompt)).toMatch(/found.*was stopped.*Again/);
 });
+
+it.each(["has died", "has been replaced", "is alive"])(
+  "a new message stops an answer only if that keeps its text: its process %s",
+  async (fate) => {
+    const [requested, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const llm = scriptedModel(async ({ prompt }) => {
+      if (JSON.stringify(prompt).includes("Next")) return "Two";
+      requested.resolve();
+      await released.promise;
+      return "One";
+    });
+    const store = new MemoryStore();
+    const [saver, otherSaver] = [new MemorySaver({ store }), new MemorySaver({ store })];
+    const replica = (checkpointer: MemorySaver) =>
+      chatHandler(createReactAgent({ name: "desk", llm, checkpointer }), { authorize: () => true });
+    const [first, second] = [replica(saver), replica(otherSaver)];
+    const answering = (await TestChat.load(first)).sendMessage({ text: "Go" });
+    await requested.promise;
+    const getRun = otherSaver.getRun.bind(otherSaver);
+    let { lease } = (await saver.listRuns({ threadId, limit: 1 }))[0]!.state;
+    // The second replica sees a lease that stands still, an attempt that was handed off, or a renewal.
+    vi.spyOn(otherSaver, "getRun").mockImplementation(async (runId, options) => {
+      const run = await getRun(runId, options);
+      if (run?.ticket !== 1 || run.state.status !== "running" || !options?.omitInput) return run;
+      if (fate === "is alive") lease++;
+      return { ...run, state: { ...run.state, lease, ...(fate === "has been replaced" && { attempt: 2 }) } };
+    });
+    const sending = (await TestChat.load(second)).sendMessage({ text: "Next" });
+    await eventually(() => saver.listRuns({ threadId, limit: 9 })).toHaveLength(2);
+    released.resolve();
+    await Promise.all([answering, sending]);
+    expect((await TestChat.load(second)).transcript).toEqual(["Go", fate === "is alive" ? "" : "One", "Next", "Two"]);
+  },
+);

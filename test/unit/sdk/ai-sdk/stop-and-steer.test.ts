@@ -205,6 +205,22 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
     expect(await t.stored()).toEqual(["Go", "Again"]);
   });
 
+  it.each([
+    ["before its first word", "[pause] two"],
+    ["in a tool", toolCall("look")],
+    ["at an approval", toolCall("pay")],
+  ])("marks an answer that was stopped %s, also after later turns", async (_when, reply) => {
+    const t = await setUp([reply, "Hello."], "on workers");
+    await t.say("Go");
+    await eventually(() => t.llm.calls.length).toBe(1);
+    if (JSON.stringify(reply).includes("pay")) await t.settle();
+    await t.stop();
+    const readMarks = async () => (await TestChat.load(t.handler)).messages.map(({ metadata }) => metadata);
+    expect(await readMarks()).toEqual([undefined, { stopped: true }]);
+    await (await TestChat.load(t.handler)).sendMessage({ text: "Hi" });
+    expect(await readMarks()).toEqual([undefined, { stopped: true }, undefined, undefined]);
+  });
+
   it("discards stopped text on request", async () => {
     const t = await setUp(["One and [pause] two"], "in process", { keepStoppedText: false });
     await t.say("Go", "One");
