@@ -77,6 +77,8 @@ export interface PromptEdits {
     readonly summary?: string;
     /** The model that rejected the longer prompt. A cut without a summary applies only to that model. */
     readonly modelId?: string;
+    /** The `maxTokens` that the longer prompt exceeded. Such a cut applies only while that setting stays the same. */
+    readonly maxTokens?: number;
   };
   /** The IDs of messages whose files are replaced with a note, because the provider rejected them. */
   readonly withoutFiles?: readonly string[];

@@ -13,6 +13,7 @@ import {
   type StoredDocument,
   turnFilePrefix,
 } from "../../run/store/document-store-interface.ts";
+import { type FileReference, fileTag } from "./file-references.ts";
 
 /** Whose turn has written a document. */
 export interface FileAttribution {
@@ -31,6 +32,7 @@ export interface FileDocument extends FileAttribution {
 const format = 1;
 /** Even if JSON escapes every character, a piece stays below the 1 MiB that every saver accepts for an item. */
 export const pieceChars = 160_000;
+export const concurrentRequests = 8;
 
 export class FileKeys {
   readonly prefix: DocumentKey;
@@ -53,6 +55,22 @@ export class FileKeys {
       versions.set(key, version);
     return versions;
   }
+}
+
+/** Returns undefined if a piece is missing. */
+export async function readFileText(
+  store: DocumentStore,
+  keys: FileKeys,
+  { [fileTag]: name, length }: FileReference,
+): Promise<string | undefined> {
+  const pieces: (string | undefined)[] = [];
+  for (let first = 0; first * pieceChars < length; first += concurrentRequests) {
+    const count = Math.min(concurrentRequests, Math.ceil(length / pieceChars) - first);
+    const reads = Array.from({ length: count }, (_, offset) => store.getDocument(keys.piece(name, first + offset)));
+    for (const document of await Promise.all(reads)) pieces.push(document && decodeFileDocument(document).text);
+    if (pieces.includes(undefined)) return undefined;
+  }
+  return pieces.join("");
 }
 
 /** Returns undefined for the key of the salt. */

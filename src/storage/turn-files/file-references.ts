@@ -9,10 +9,12 @@ export interface FileReference {
   readonly length: number;
   /** Set if it stands for a `URL`, to which the AI SDK converts a data URL. */
   readonly isUrl?: true;
+  /** Set if it stands for several items of the list that holds it. See `list-blocks.ts`. */
+  readonly isBlock?: true;
 }
 
 /** Shorter strings stay inline, since each file costs a read in every turn. */
-const minFileChars = 16 * 1024;
+export const minFileChars: number = 16 * 1024;
 
 export function isLongText(item: unknown): item is string | URL {
   return (typeof item === "string" || item instanceof URL) && String(item).length >= minFileChars;

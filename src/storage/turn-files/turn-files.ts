@@ -1,5 +1,5 @@
 /**
- * Stores the long strings of a thread's turns once, such as the attachments that a page sends with every message.
+ * Stores the long strings and lists of a thread's turns once, such as the attachments and the history that a page sends with every message.
  *
  * A deletion can race with the reuse of a file:
  *
@@ -21,12 +21,14 @@ import type { StoredDocument } from "../../run/store/document-store-interface.ts
 import type { Saver } from "../checkpoint/saver.ts";
 import { deleteUnusedFiles } from "./delete-unused-files.ts";
 import {
+  concurrentRequests,
   decodeFileDocument,
   encodeFileDocument,
   type FileAttribution,
   type FileDocument,
   FileKeys,
   pieceChars,
+  readFileText,
 } from "./file-documents.ts";
 import {
   type FileReference,
@@ -36,6 +38,7 @@ import {
   isLongText,
   replaceItems,
 } from "./file-references.ts";
+import { packLists, parseBlock } from "./list-blocks.ts";
 
 /** A file that has been written or reused, but that a deleter may not know to be in use. */
 interface UnconfirmedFile {
@@ -44,7 +47,11 @@ interface UnconfirmedFile {
   readonly salt: string;
 }
 
-const concurrentPieces = 8;
+interface StoredFiles {
+  readonly salt: string;
+  /** The version of each document, by key. */
+  readonly versions: ReadonlyMap<string, string>;
+}
 
 export class TurnFiles {
   readonly #saver: Saver;
@@ -63,31 +70,49 @@ export class TurnFiles {
   }
 
   /**
-   * Returns the value with references in place of its long strings. Call `confirm` once it is stored.
+   * Returns the value with references in place of its long strings, and of most items of its long lists. Call `confirm` once it is stored.
    *
    * @throws `ResidencyViolation` before writing to a store that the rule excludes.
    */
   async pack(value: unknown): Promise<unknown> {
-    const texts = new Set(findItems(value, isLongText).map(String));
-    if (texts.size === 0) return value;
-    const unknown = [...texts].filter((text) => !this.#namesByText.has(text));
-    if (unknown.length > 0) await this.#writeFiles(unknown);
-    return replaceItems(value, isLongText, (item) => ({
-      [fileTag]: this.#namesByText.get(String(item))!,
-      length: String(item).length,
+    let stored: Promise<StoredFiles> | undefined;
+    const store = async (texts: readonly string[]): Promise<FileReference[]> => {
+      const unknown = [...new Set(texts)].filter((text) => !this.#namesByText.has(text));
+      if (unknown.length > 0) {
+        stored ??= this.#listFiles();
+        await this.#writeFiles(unknown, await stored);
+      }
+      return texts.map((text) => this.#referTo(text));
+    };
+    await store(findItems(value, isLongText).map(String));
+    const toReference = (item: string | URL) => ({
+      ...this.#referTo(String(item)),
       ...(item instanceof URL && { isUrl: true }),
-    }));
+    });
+    return await packLists(replaceItems(value, isLongText, toReference), store);
   }
 
   /** Throws `DataLoss` if a file has been deleted. */
   async unpack(value: unknown): Promise<unknown> {
-    const references = findItems(value, isFileReference);
-    if (references.length === 0) return value;
-    for (const reference of references) if (!this.#textsByName.has(reference[fileTag])) await this.#readFile(reference);
-    return replaceItems(value, isFileReference, ({ [fileTag]: name, isUrl }) => {
+    const expanded = await this.unpackLists(value);
+    const references = findItems(expanded, isFileReference);
+    if (references.length === 0) return expanded;
+    await forEachConcurrently(references, (reference) => this.#readFile(reference));
+    return replaceItems(expanded, isFileReference, ({ [fileTag]: name, isUrl }) => {
       const text = this.#textsByName.get(name)!;
       return isUrl ? new URL(text) : text;
     });
+  }
+
+  /** Like `unpack`, but keeps the references to long strings. */
+  async unpackLists(value: unknown): Promise<unknown> {
+    const isBlock = (item: unknown): item is FileReference => isFileReference(item) && item.isBlock === true;
+    const hasBlocks = (item: unknown): item is unknown[] => Array.isArray(item) && item.some(isBlock);
+    const blocks = findItems(value, hasBlocks).flatMap((list) => list.filter(isBlock));
+    if (blocks.length === 0) return value;
+    await forEachConcurrently(blocks, (block) => this.#readFile(block));
+    const itemsOf = (item: unknown) => (isBlock(item) ? parseBlock(this.#textsByName.get(item[fileTag])!) : [item]);
+    return await this.unpackLists(replaceItems(value, hasBlocks, (list) => list.flatMap(itemsOf)));
   }
 
   /** Protects the packed files from a concurrent deletion, now that this run refers to them. */
@@ -101,8 +126,8 @@ export class TurnFiles {
       if (doubtful.length === 0) return;
       const versions = await this.#keys.listVersions(this.#saver);
       for (const { name, text } of doubtful)
-        await this.#forEachPiece(name, text.length, (key, start) =>
-          this.#put(key, { text: text.slice(start, start + pieceChars) }, versions.get(key) ?? null),
+        await this.#forEachPiece(name, text, (key, piece) =>
+          this.#put(key, { text: piece }, versions.get(key) ?? null),
         );
     });
     // Documents have no fence, so a run that has been erased meanwhile has to remove what it wrote.
@@ -115,49 +140,44 @@ export class TurnFiles {
     if (this.#unconfirmed.splice(0).length > 0) await deleteUnusedFiles(this.#saver, this.#attribution.threadId, []);
   }
 
-  async #writeFiles(texts: readonly string[]): Promise<void> {
+  async #listFiles(): Promise<StoredFiles> {
     const { threadId, residency } = this.#attribution;
     if (residency) checkStoreRegion(residency, (await cachedIdentity(this.#saver, threadId)).region);
-    const salt = await this.#loadSalt();
-    const versions = await this.#keys.listVersions(this.#saver);
-    for (const text of texts) {
+    return { salt: await this.#loadSalt(), versions: await this.#keys.listVersions(this.#saver) };
+  }
+
+  #writeFiles(texts: readonly string[], { salt, versions }: StoredFiles): Promise<void> {
+    return forEachConcurrently(texts, async (text) => {
       const name = await hashText(salt, text);
       this.#unconfirmed.push({ name, text, salt });
-      await this.#forEachPiece(name, text.length, async (key, start) => {
-        if (!versions.has(key))
-          await putIfAbsent(this.#saver, this.#toWrite(key, { text: text.slice(start, start + pieceChars) }));
+      await this.#forEachPiece(name, text, async (key, piece) => {
+        if (!versions.has(key)) await putIfAbsent(this.#saver, this.#toWrite(key, { text: piece }));
       });
       this.#remember(name, text);
-    }
-  }
-
-  async #readFile({ [fileTag]: name, length }: FileReference): Promise<void> {
-    const pieces: string[] = [];
-    await this.#forEachPiece(name, length, async (key, start) => {
-      const document = await this.#saver.getDocument(key);
-      if (!document)
-        throw new AgentmaticError(
-          "DataLoss",
-          `The turn's file ${name} is not stored on its thread. Send the message again.`,
-        );
-      pieces[start / pieceChars] = decodeFileDocument(document).text!;
     });
-    this.#remember(name, pieces.join(""));
   }
 
-  async #forEachPiece(
-    name: string,
-    length: number,
-    visit: (key: DocumentKey, start: number) => Promise<void>,
-  ): Promise<void> {
-    const count = Math.ceil(length / pieceChars);
-    for (let first = 0; first < count; first += concurrentPieces) {
-      const indexes = Array.from({ length: Math.min(concurrentPieces, count - first) }, (_, offset) => first + offset);
-      const visits = indexes.map((index) => visit(this.#keys.piece(name, index), index * pieceChars));
-      // Even after a failure, no write may follow the cleanup.
-      await Promise.allSettled(visits);
-      await Promise.all(visits);
-    }
+  async #readFile(reference: FileReference): Promise<void> {
+    const name = reference[fileTag];
+    if (this.#textsByName.has(name)) return;
+    const text = await readFileText(this.#saver, this.#keys, reference);
+    if (text === undefined)
+      throw new AgentmaticError(
+        "DataLoss",
+        `The turn's file ${name} is not stored on its thread. Send the message again.`,
+      );
+    this.#remember(name, text);
+  }
+
+  #forEachPiece(name: string, text: string, visit: (key: DocumentKey, piece: string) => Promise<void>): Promise<void> {
+    const starts = Array.from({ length: Math.ceil(text.length / pieceChars) }, (_, index) => index * pieceChars);
+    return forEachConcurrently(starts, (start) =>
+      visit(this.#keys.piece(name, start / pieceChars), text.slice(start, start + pieceChars)),
+    );
+  }
+
+  #referTo(text: string): FileReference {
+    return { [fileTag]: this.#namesByText.get(text)!, length: text.length };
   }
 
   #loadSalt(): Promise<string> {
@@ -197,6 +217,15 @@ export class TurnFiles {
   #remember(name: string, text: string): void {
     this.#namesByText.set(text, name);
     this.#textsByName.set(name, text);
+  }
+}
+
+async function forEachConcurrently<Item>(items: readonly Item[], visit: (item: Item) => Promise<void>): Promise<void> {
+  for (let first = 0; first < items.length; first += concurrentRequests) {
+    const visits = items.slice(first, first + concurrentRequests).map(visit);
+    // Even after a failure, no write may follow the cleanup.
+    await Promise.allSettled(visits);
+    await Promise.all(visits);
   }
 }
 

@@ -8,6 +8,7 @@ import { createApp } from "../../../adapters/app/mod.ts";
 import { buildTurn } from "../../fixtures/durable-turn/turn.ts";
 import * as withFiles from "../../fixtures/turn-files/turn.ts";
 import * as withHistory from "../../fixtures/turn-input-texts/turn.ts";
+import * as withBlocks from "../../fixtures/turn-list-blocks/turn.ts";
 import { root } from "../../support/imports.ts";
 
 test("a stored turn is resumed from its start, and finishes without repeating a call", async () => {
@@ -41,6 +42,16 @@ test("a turn whose prompt refers to its input continues with the first execution
   await app.start();
   const { output } = await app.runs.wait("turn");
   expect(output).toEqual([...withHistory.history, "first"]);
+});
+
+test("a turn whose lists are stored in blocks finishes, and resumes with the message that it continues", async () => {
+  const store = unpackStore("turn-list-blocks");
+  const answer = withBlocks.buildTurn(() => undefined);
+  await using app = createApp({ name: store, graphs: { answer }, store, logger: { log() {} } });
+  await app.start();
+  expect((await app.runs.wait("turn")).run.status).toBe("succeeded");
+  const events = await (await app.graphs.answer.resume("chat", {}, { runId: "turn" })).text();
+  expect([...events.matchAll(/"delta":"(.*?)"/g)].map(([, delta]) => delta)).toEqual([...withBlocks.texts, "40"]);
 });
 
 function unpackStore(fixture: string): string {

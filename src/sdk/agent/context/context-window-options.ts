@@ -9,8 +9,8 @@ import { estimateTokens } from "./trim-messages.ts";
 /** Limits what is sent to the model. The stored conversation always stays whole. */
 export interface ContextWindowOptions {
   /**
-   * The token budget of a prompt, including the system prompt and tool definitions. The oldest turns are left out to
-   * meet it. By default, turns are left out only after the provider reports that the prompt is too long.
+   * The token budget of a prompt, including the system prompt and tool definitions. A prompt that exceeds it loses its oldest
+   * turns until half of the budget is free. By default, turns are left out only after the provider reports that the prompt is too long.
    */
   readonly maxTokens?: number;
   /** Longer tool results are sent with their middle removed. Default 100,000; `Infinity` disables the limit. */

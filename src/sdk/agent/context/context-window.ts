@@ -61,7 +61,7 @@ export class ContextWindow {
     this.#source = source;
     this.#context = context;
     this.#generateSummary = generateSummary;
-    this.#storedEdits = findPromptEdits(source.messages, source.modelId);
+    this.#storedEdits = findPromptEdits(source.messages, source.modelId, settings.maxTokens);
     this.#edits = this.#storedEdits;
     this.#skipCount = this.#edits.skipped?.count ?? 0;
     this.#maxToolOutputChars = settings.maxToolOutputChars;
@@ -77,7 +77,10 @@ export class ContextWindow {
     const { signal, ports, runId } = this.#context;
     if (maxTokens !== Infinity) {
       const preamble = userMessage(`${system ?? ""}${tools ? JSON.stringify(tools) : ""}`);
-      await this.#fit(maxTokens - this.#countTokens([preamble, ...extra]));
+      const skipCount = this.#skipCount;
+      await this.#fit(maxTokens - this.#countTokens([preamble, ...extra]), true);
+      if (!this.#settings.summarize && this.#skipCount > skipCount)
+        this.#recordCut(this.#edits.skipped?.summary, { maxTokens });
     }
     for (let repairs = 0; ; repairs++) {
       try {
@@ -150,19 +153,18 @@ export class ContextWindow {
     const tokens = this.#countTokens();
     await this.#fit(tokens / 2);
     // The model's limit is unknown, so without a record of the cut every later turn would start with a rejection.
-    if (!this.#settings.summarize && this.#skipCount > 0) this.#recordCut(this.#edits.skipped?.summary);
+    if (!this.#settings.summarize && this.#skipCount > 0)
+      this.#recordCut(this.#edits.skipped?.summary, { modelId: this.#source.modelId });
     return this.#countTokens() < tokens;
   }
 
-  async #fit(maxTokens: number): Promise<void> {
+  async #fit(maxTokens: number, leavesRoom = false): Promise<void> {
     if (this.#countTokens() <= maxTokens) return;
     this.#limitToolResults(maxTokens / 2);
     if (this.#countTokens() <= maxTokens) return;
-    if (this.#settings.summarize) {
-      // Freeing half of the budget lets one summary last for many turns.
-      this.#trim(maxTokens / 2);
-      await this.#summarizeSkipped(maxTokens);
-    }
+    // Freeing half of the budget lets one cut last for many steps. Each cut costs a summary, or a miss of the provider's prompt cache.
+    if (leavesRoom || this.#settings.summarize) this.#trim(maxTokens / 2);
+    if (this.#settings.summarize) await this.#summarizeSkipped(maxTokens);
     const summary = summaryMessages(this.#edits.skipped?.summary);
     this.#trim(maxTokens - this.#countTokens(noteSkippedCalls(summary, this.#source.messages)));
   }
@@ -191,7 +193,7 @@ export class ContextWindow {
     const request = { messages, previous, system: this.#settings.summarize?.system, chunkChars };
     const { signal, ports, runId } = this.#context;
     try {
-      this.#recordCut(await summarizeMessages(request, this.#generateSummary));
+      this.#recordCut(await summarizeMessages(request, this.#generateSummary), { modelId: this.#source.modelId });
     } catch (thrown) {
       if (signal.aborted || AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation", "FailedPrecondition"))
         throw thrown;
@@ -202,12 +204,13 @@ export class ContextWindow {
     }
   }
 
-  #recordCut(summary: string | undefined): void {
+  /** @param cause Limits a cut without a summary to the model or the setting that has required it. */
+  #recordCut(summary: string | undefined, cause: { modelId: string } | { maxTokens: number }): void {
     const count = this.#skipCount;
     const lastId = this.#source.messages[count - 1]?.id ?? "";
     this.#edits = {
       ...this.#edits,
-      skipped: { count, lastId, ...(summary ? { summary } : { modelId: this.#source.modelId }) },
+      skipped: { count, lastId, ...(summary ? { summary } : cause) },
     };
   }
 }

@@ -7,12 +7,14 @@ const omittedNote = "[Content omitted because the model provider rejected it]";
 const omittedResultNote = "[The tool ran, but the model provider rejected its result. Do not repeat the call.]";
 
 /** Returns the edits in force for a model. A cut and its summary lapse once a message before the cut is removed. */
-export function findPromptEdits(messages: readonly AgentMessage[], modelId: string): PromptEdits {
+export function findPromptEdits(messages: readonly AgentMessage[], modelId: string, maxTokens: number): PromptEdits {
   const stored = messages.findLast(({ role, promptEdits }) => role === "assistant" && promptEdits)?.promptEdits ?? {};
   const { skipped, withoutFiles, withoutContent } = stored;
   const isCurrent = skipped?.lastId !== undefined && messages[skipped.count - 1]?.id === skipped.lastId;
+  const applies =
+    isCurrent && (skipped.modelId ?? modelId) === modelId && (skipped.maxTokens ?? maxTokens) === maxTokens;
   return {
-    ...(isCurrent && (skipped.modelId ?? modelId) === modelId && { skipped }),
+    ...(applies && { skipped }),
     ...(Array.isArray(withoutFiles) && { withoutFiles }),
     ...(Array.isArray(withoutContent) && { withoutContent }),
   };

@@ -24,6 +24,11 @@ export class ReplayFilter {
     this.#stepChunkTypes = stepChunkTypes;
   }
 
+  /** Whether the page has an open step that this connection has not started yet. */
+  get awaitsOpenStep(): boolean {
+    return this.#skipsStepStart;
+  }
+
   reconnected(): void {
     this.#skipsStepStart = this.#hasOpenStep;
     this.#received = "";

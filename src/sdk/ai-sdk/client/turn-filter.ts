@@ -26,9 +26,21 @@ export class TurnFilter {
   filter(chunk: UIChunk): UIChunk[] {
     const { type } = chunk;
     if (type === "start-step" || type === "finish-step") this.#isInStep = type === "start-step";
-    if (type === "finish-step") for (const counts of [this.#shown, this.#received, this.#shownIds]) counts.clear();
-    const isBetweenSteps = !this.#isInStep && !chunk.transient && contentTypes.test(type);
-    return isBetweenSteps ? this.#filterByCount(chunk) : this.#stepFilter.filter(chunk);
+    if (type === "finish-step") this.#finishStep();
+    const isCounted =
+      (!this.#isInStep || this.#countUnrepeated(type) > 0) && !chunk.transient && contentTypes.test(type);
+    return isCounted ? this.#filterByCount(chunk) : this.#stepFilter.filter(chunk);
+  }
+
+  /** A replay may write a part, such as a title, later than the first execution did. */
+  #countUnrepeated(type: string): number {
+    return type.startsWith("data-") ? (this.#shown.get(type) ?? 0) - (this.#received.get(type) ?? 0) : 0;
+  }
+
+  #finishStep(): void {
+    const unrepeated = [...this.#shown.keys()].map((type) => [type, this.#countUnrepeated(type)] as const);
+    for (const counts of [this.#shown, this.#received, this.#shownIds]) counts.clear();
+    for (const [type, count] of unrepeated) if (count > 0) this.#shown.set(type, count);
   }
 
   #filterByCount(chunk: UIChunk): UIChunk[] {
@@ -41,6 +53,8 @@ export class TurnFilter {
       if (position && this.#shownIds.has(position)) this.#originalIds.set(chunk.id, this.#shownIds.get(position));
       return [];
     }
+    // A replay may also write it earlier. The page adds it to its open step, so a reset of that step must send it again.
+    if (this.#stepFilter.awaitsOpenStep) return this.#stepFilter.filter(chunk);
     this.#shown.set(type, received);
     if (typeof delta === "string") return [{ ...chunk, delta: delta.slice(-added) }];
     if (!position) return [chunk];

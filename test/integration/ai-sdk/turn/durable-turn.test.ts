@@ -490,12 +490,10 @@ describe("resume", () => {
       fault,
     );
     const page = new Page(routesOf(answer));
-    await page.sendMessage({ text: "Q" });
-    expect(page.error?.message).toContain("connection to the answer was lost");
-    const resumed = page.resumeStream();
-    await until(() => page.status === "streaming");
+    const sent = page.sendMessage({ text: "Q" });
+    await until(() => model.requests.length > 1);
     gate.resolve();
-    await resumed;
+    await sent;
     expect([page.error, page.transcript]).toEqual([undefined, ["Q", "Half | done"]]);
   });
 });

@@ -96,7 +96,8 @@ it("refuses an input of over 16 MiB that files cannot shrink", async () => {
   const file = "a".repeat(17 * 1024 * 1024);
   const { answer } = await startApp(lengthOf);
   const parts = Array(1_100).fill(file.slice(0, 16_000));
-  await expect(answer({ parts })).rejects.toEqual(invalidField("input", "shorten the history"));
+  expect(await answer({ parts })).toBe(0);
+  await expect(answer({ parts: { ...parts } })).rejects.toEqual(invalidField("input", "many values as a list"));
   const remote = await connectTurn("chat", await serve(durableTurn({ name: "chat" }, lengthOf).graph));
   await expect(remote({ file })).rejects.toEqual(invalidField("input", "input.file"));
 });
@@ -107,6 +108,45 @@ it("uses files in a store that already has runs", async () => {
   const { answer } = await startApp(lengthOf, {}, { store });
   expect(await answer({ file: randomText(20_000) })).toBe(20_000);
   expect(await listPieces(store)).toHaveLength(1);
+});
+
+describe("a long list", () => {
+  const items = Array.from({ length: 600 }, (_, index) => ({ index, text: randomText(1_000) }));
+
+  it("reaches the body whole, with the lists, files and values that its items hold", async () => {
+    const rich = { at: new Date(0), bytes: new Uint8Array(20_000), file: randomText(20_000), items, none: undefined };
+    const { answer } = await startApp(echo);
+    expect(await answer([rich, ...items], ann)).toEqual([rich, ...items]);
+  });
+
+  it("keeps the files that only its blocks refer to when an earlier turn expires", async () => {
+    const store = new MemorySaver();
+    const { answer } = await startApp(lengthOf, {}, { store });
+    const history = [randomText(20_000), ...items];
+    await answer({ history, file: randomText(20_000) }, ann);
+    await answer({ history: [...history, "More"] }, { ...ann, runId: "last" });
+    const count = (await listPieces(store)).length;
+    const clock = { ...systemPorts.clock, wallMs: () => Date.now() + 60_000 };
+    expect(await new RunExpiry(store, { ttlMs: 1_000, ports: { ...systemPorts, clock } }).sweep()).toBe(1);
+    expect(await listPieces(store)).toHaveLength(count - 1);
+    const input = decodeValue((await store.getRun("last"))!.spec.input);
+    const files = new TurnFiles(store, systemPorts, { threadId: "chat", owners: [] });
+    expect(await files.unpack(input)).toEqual({ history: [...history, "More"] });
+  });
+
+  it("joins the unfinished turn whose items have their keys in another order", async () => {
+    const [store, gate] = [new MemorySaver(), Promise.withResolvers<void>()];
+    const body = vi.fn(() => new Response(new ReadableStream({ pull: (it) => gate.promise.then(() => it.close()) })));
+    const { answer } = await startApp(body, {}, { store });
+    const first = await answer(items, ann);
+    const second = await answer(
+      items.map(({ index, text }) => ({ text, index })),
+      ann,
+    );
+    gate.resolve();
+    await Promise.all([first.text(), second.text()]);
+    expect(body).toHaveBeenCalledOnce();
+  });
 });
 
 describe("files", () => {

@@ -1,9 +1,10 @@
 /** Stores a response's segments among a turn's values. A segment that is too large for one value, event or frame is split. */
+import { minFileChars } from "../../../../storage/turn-files/file-references.ts";
 import { fitsInState } from "../../durable/stored-values.ts";
-import type { Segment } from "./turn-protocol.ts";
+import { continuedKey, type Segment, splitEvents } from "./turn-protocol.ts";
 
-/** A segment that has been split holds only the number of its slices. */
-type StoredSegment = Segment & { readonly slices?: number };
+/** A segment that has been split holds only the number of its slices. With `continuesLong`, its `continued` is under `continuedKey`. */
+type StoredSegment = Segment & { readonly slices?: number; readonly continuesLong?: true };
 type ReadValue = (key: string) => unknown;
 
 /** Even at three bytes for each character, this fits in one value. */
@@ -14,11 +15,20 @@ export function segmentKey(index: number): string {
 }
 
 /** Returns the keys and values to store together. */
-export function toSegmentValues(key: string, segment: Segment): [key: string, value: StoredSegment][] {
+export function toSegmentValues(key: string, segment: Segment): [key: string, value: unknown][] {
+  if (continuesLongMessage(segment)) {
+    const values = toSegmentValues(key, { data: segment.data });
+    const stored = { ...(values.pop()![1] as StoredSegment), continuesLong: true };
+    return [[continuedKey, splitEvents(segment.continued!)], ...values, [key, stored]];
+  }
   const slices = splitSegment(segment);
   if (slices.length === 1) return [[key, segment]];
   const values = slices.map((slice, index): [string, Segment] => [`${key}.${index}`, slice]);
   return [...values, [key, { data: "", slices: slices.length }]];
+}
+
+export function continuesLongMessage({ continued = "" }: Segment): boolean {
+  return continued.length >= minFileChars;
 }
 
 /** Returns the finished segments. */
@@ -31,10 +41,12 @@ export function readSegments(read: ReadValue): Segment[] {
 
 export function readSegment(read: ReadValue, key: string): Segment | undefined {
   const stored = read(key) as StoredSegment | undefined;
-  if (!stored?.slices) return stored;
-  const slices = Array.from({ length: stored.slices }, (_, index) => read(`${key}.${index}`) as Segment);
-  const continued = slices.map((slice) => slice.continued ?? "").join("");
-  return { data: slices.map(({ data }) => data).join(""), continued: continued || undefined };
+  if (!stored?.slices && !stored?.continuesLong) return stored;
+  const slices = stored.slices
+    ? Array.from({ length: stored.slices }, (_, index) => read(`${key}.${index}`) as Segment)
+    : [stored];
+  const events = stored.continuesLong ? (read(continuedKey) as string[]) : slices.map((slice) => slice.continued ?? "");
+  return { data: slices.map(({ data }) => data).join(""), continued: events.join("") || undefined };
 }
 
 /** Returns the slices of `continued`, and then those of the data, which hold whole events. */
@@ -45,7 +57,7 @@ export function splitSegment(segment: Segment): Segment[] {
   for (let start = 0; start < continued.length; start += maxSliceChars)
     slices.push({ data: "", continued: continued.slice(start, start + maxSliceChars) });
   let text = "";
-  for (const event of data.split(/(?<=\n\n)/)) {
+  for (const event of splitEvents(data)) {
     if (text !== "" && text.length + event.length > maxSliceChars) {
       slices.push({ data: text });
       text = "";

@@ -26,10 +26,10 @@ export function checkSize(field: string, value: unknown, advice: string): void {
   if (length > maxEncodedValueBytes) throw tooLarge(field, value, length, maxEncodedValueBytes, advice);
 }
 
-/** Like `checkSize`, for a value whose long strings have become files. */
+/** Like `checkSize`, for a value whose long strings and lists have become files. */
 export function checkPackedSize(field: string, value: unknown): void {
   const advice =
-    "Only strings of 16 KiB or more are stored separately, so shorten the history, or pass bytes as data URLs";
+    "Only strings and lists of 16 KiB or more are stored separately, so pass bytes as data URLs, and many values as a list";
   checkSize(field, value, advice);
 }
 

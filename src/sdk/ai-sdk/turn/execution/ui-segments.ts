@@ -1,12 +1,7 @@
 /** Reads, compacts and compares the segments of a UI stream. */
 import { addsMetadata } from "../../durable/recording/delta-window.ts";
 import { formatChunk, type UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
-import type { Segment } from "../caller/turn-protocol.ts";
-
-/** Returns undefined for an event that is no chunk, such as `[DONE]` or a comment. */
-export function parseChunk(event: string): UIChunk | undefined {
-  return event.startsWith("data: {") ? JSON.parse(event.slice("data: ".length)) : undefined;
-}
+import { parseChunk, type Segment } from "../caller/turn-protocol.ts";
 
 /** Merges deltas, and leaves out the chunks that add nothing to the finished message. */
 export function compactEvents(events: readonly (UIChunk | string)[]): string {

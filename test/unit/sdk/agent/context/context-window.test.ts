@@ -113,6 +113,17 @@ test("trimming within a long turn keeps the user's question", async () => {
   expect(llm.calls[4]?.prompt.map(({ role }) => role)).toEqual(["user", "assistant", "tool"]);
 });
 
+test("a full window is halved, so that most prompts start with the previous one, until its size changes", async () => {
+  const options = { contextWindow: { maxTokens: 21, countTokens: () => 1 } };
+  const { say, prompts } = chat(options);
+  for (let turn = 0; turn < 30; turn++) await say(`Turn ${turn}.`);
+  const misses = prompts.slice(1).filter((prompt, index) => !prompt.startsWith(prompts[index]!.slice(0, -1)));
+  expect(misses.map((prompt) => JSON.parse(prompt).length)).toEqual([9, 9, 9, 9]);
+  options.contextWindow = { ...options.contextWindow, maxTokens: 100 };
+  await say("Again");
+  expect(prompts.at(-1)).toContain("Turn 0.");
+});
+
 test("a summary is checkpointed, charged to the run, and rebuilt when a summarized message is removed", async () => {
   const llm = scriptedModel(({ prompt }) => (JSON.stringify(prompt).includes("Ada") ? "Name: Ada" : "No name"));
   const { say, prompts } = chat({ contextWindow: { maxTokens: 9, countTokens: () => 1, summarize: { llm } } });
