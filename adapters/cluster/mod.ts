@@ -74,6 +74,7 @@ export type {
 } from "../../src/run/api/timeline-and-graph-api.ts";
 export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/run/auth/bearer-tokens.ts";
 export type { Access, Action, Grant } from "../../src/run/auth/grant.ts";
+export type { ModelUsage } from "../../src/run/model-usage.ts";
 export type { EndedRun } from "../../src/scheduler/run-end/read-ended-runs.ts";
 export type { Token } from "../host/auth/client-bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";

@@ -1,10 +1,11 @@
-import { metricDefinitions } from "../../src/run/telemetry/metrics/metric-definitions.ts";
-import { prometheusName } from "../../src/run/telemetry/metrics/prometheus-text.ts";
+import { type MetricName, metricDefinitions } from "../../src/run/telemetry/metrics/metric-definitions.ts";
+import { prometheusMetricName, prometheusName } from "../../src/run/telemetry/metrics/prometheus-text.ts";
 import { code, page, table } from "./markdown.ts";
 
 export function metricsPage(): string {
   const metrics = Object.entries(metricDefinitions).map(
-    ([name, { labels, ...rest }]) => [prometheusName(name), { ...rest, labels: labels.map(prometheusName) }] as const,
+    ([name, { labels, ...rest }]) =>
+      [prometheusMetricName(name as MetricName), { ...rest, labels: labels.map(prometheusName) }] as const,
   );
   const rows = metrics.map(([name, { kind, labels, help }]) => [code(name), kind, labels.map(code).join(", "), help]);
   const histograms = metrics.flatMap(([name, { buckets }]) => (buckets ? [[code(name), buckets.join(", ")]] : []));

@@ -31,7 +31,7 @@ export async function countRuns(sql: SearchDialect, query: CountQuery): Promise<
   const { groups, samples } = buildStatements(sql, query);
   const rows = await sql.query(groups, parameters);
   const counts = { groups: [] as RunGroup[], unsettledIds: [] as string[], failedIds: [] as string[] };
-  for (const [graphValue, status, id, interval, count, durations, oldest] of rows) {
+  for (const [graphValue, status, id, interval, count, durations, oldest, modelUsage] of rows) {
     const name = sql.spec.graphName(graphValue);
     if (isPlaceholderGraph(name)) continue;
     if (id !== null) counts[query.settlesNothing ? "unsettledIds" : "failedIds"].push(String(id));
@@ -42,6 +42,7 @@ export async function countRuns(sql: SearchDialect, query: CountQuery): Promise<
       count: Number(count),
       interval: Number(interval),
       durationsMs: durations === null ? [] : String(durations).split(",").map(Number),
+      modelUsage: modelUsage === null ? undefined : String(modelUsage),
       oldest: oldest === null ? undefined : parseOldest(String(oldest)),
     });
   }
@@ -63,7 +64,7 @@ function buildStatements(sql: SearchDialect, query: CountQuery): { groups: strin
   const common = `${spec.graph} AS graph, r.status AS status, ${id} AS id`;
   const isRejectedResume = `(r.status = 'failed' AND ${row.isSkipped("r")} IS TRUE)`;
   const ended = selectEnded(sql, {
-    columns: `${common}, ${endTimeSql(sql)} AS ended_at, ${row.duration("r")} AS duration, NULL AS oldest`,
+    columns: `${common}, ${endTimeSql(sql)} AS ended_at, ${row.duration("r")} AS duration, NULL AS oldest, ${row.modelUsage("r")} AS model_usage`,
     condition: allOf(hasTerm, "r.status NOT IN ('queued', 'running', 'interrupted')", `NOT ${isRejectedResume}`),
     group,
   });
@@ -72,7 +73,8 @@ function buildStatements(sql: SearchDialect, query: CountQuery): { groups: strin
   const noTime = "CAST(NULL AS BIGINT)";
   const records = [
     ...unfinished.map(
-      (from) => `SELECT ${common}, ${noTime} AS ended_at, ${noTime} AS duration, ${oldest} AS oldest FROM ${from}`,
+      (from) =>
+        `SELECT ${common}, ${noTime} AS ended_at, ${noTime} AS duration, ${oldest} AS oldest, CAST(NULL AS TEXT) AS model_usage FROM ${from}`,
     ),
     ...(query.sinceMs < query.untilMs ? [ended] : []),
   ].join(" UNION ALL ");
@@ -81,7 +83,8 @@ function buildStatements(sql: SearchDialect, query: CountQuery): { groups: strin
   const groups = `SELECT * FROM (
       SELECT graph, status, CASE WHEN ${isListed} THEN id END AS listed_id,
         (ended_at - CAST(@endedSinceMs AS BIGINT)) / CAST(@intervalMs AS BIGINT) AS part,
-        count(*) AS runs, ${sql.joinValues}(CAST(duration AS TEXT), ',') AS durations, min(oldest) AS oldest
+        count(*) AS runs, ${sql.joinValues}(CAST(duration AS TEXT), ',') AS durations, min(oldest) AS oldest,
+        ${sql.joinValues}(model_usage, ';') AS model_usage
       FROM (${records} LIMIT (SELECT @unlimited)) u WHERE ended_at IS NULL OR ended_at >= @endedSinceMs AND ended_at < @endedUntilMs
       GROUP BY 1, 2, 3, 4
     ) g ORDER BY listed_id IS NOT NULL, part DESC LIMIT @limit`;

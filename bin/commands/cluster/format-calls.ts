@@ -2,6 +2,7 @@
 
 import type { ChildrenPage, ChildView } from "../../../src/run/api/child-runs-api.ts";
 import type { TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
+import type { ModelUsage } from "../../../src/run/model-usage.ts";
 import { formatTable } from "../output.ts";
 import { formatDuration, shorten } from "./format-timeline.ts";
 
@@ -30,12 +31,25 @@ function formatDetails({ run, problem }: ChildView): string {
 
 /** `total` includes the calls that are not shown. */
 export function formatCalls(calls: readonly TimelineSpan[], total: number): string {
-  const rows = calls.map(({ kind, name, outcome, durationMs, inputTokens, outputTokens }) => [
+  const rows = calls.map(({ kind, name, outcome, durationMs, inputTokens, outputTokens, cost }) => [
     `${kind} ${name}`,
     outcome,
     formatDuration(durationMs),
     kind === "model" ? `${inputTokens} in, ${outputTokens} out` : "",
+    cost ? formatCost(cost) : "",
   ]);
-  const table = formatTable(["CALL", "OUTCOME", "DURATION", "TOKENS"], rows);
+  const table = formatTable(["CALL", "OUTCOME", "DURATION", "TOKENS", "COST"], rows);
   return calls.length === total ? table : `${table}\n${calls.length} of ${total} calls`;
+}
+
+export const usageColumns: readonly string[] = ["MODEL", "CALLS", "INPUT TOKENS", "OUTPUT TOKENS", "COST"];
+
+export function toUsageRow({ model, calls, inputTokens, outputTokens, cost }: ModelUsage): string[] {
+  return [model, String(calls), String(inputTokens), String(outputTokens), cost ? formatCost(cost) : "-"];
+}
+
+/** Prices name no currency, and one call often costs a fraction of a cent. */
+function formatCost(cost: number): string {
+  const digits = cost < 1 ? { maximumSignificantDigits: 3 } : { minimumFractionDigits: 2, maximumFractionDigits: 2 };
+  return cost.toLocaleString("en", { ...digits, useGrouping: false });
 }

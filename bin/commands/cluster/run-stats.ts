@@ -4,6 +4,7 @@ import type { Command } from "commander";
 import type { FailureGroup, LineStats, RunStats, WorkflowStats } from "../../../src/run/api/run-stats-api.ts";
 import { parseTimeOrAge } from "../../settings/parse-time.ts";
 import { formatAge, formatTable, quoteArgument } from "../output.ts";
+import { toUsageRow, usageColumns } from "./format-calls.ts";
 import { formatDuration } from "./format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
@@ -20,7 +21,9 @@ const maxMessageChars = 100;
 
 export function addStats(runs: Command): void {
   addStoreFlags(runs.command("stats"))
-    .description("count the runs of each workflow that are unfinished or have ended in a period")
+    .description(
+      "count the runs of each workflow that are unfinished or have ended in a period, and their tokens and cost by model",
+    )
     .option("--graph <name>", "show only this workflow, with its failure groups, limits and keys")
     .option("--tenant <name>", "count only this tenant's runs")
     .option("--since <time>", "start at this ISO date, or this long ago, such as 2h (default: a day before the end)")
@@ -47,9 +50,11 @@ function formatStats(
 ): string {
   const [since, until] = [sinceMs, untilMs].map((atMs) => new Date(atMs).toISOString());
   const head = ["WORKFLOW", ...statuses.map((status) => status.toUpperCase()), "OLDEST QUEUED", "MEDIAN", "P95"];
+  const usageRows = workflows.flatMap(({ graph, usage = [] }) => usage.map((each) => [graph, ...toUsageRow(each)]));
   const sections = [
     `Runs that are unfinished, or ended between ${since} and ${until}`,
     workflows.length === 0 ? "no runs" : formatTable(head, workflows.map(workflowRow)),
+    usageRows.length > 0 && formatTable(["WORKFLOW", ...usageColumns], usageRows),
     failures.length > 0 && formatTable(["GROUP", "RUNS", "LAST", "TASK", "MESSAGE"], failures.map(failureRow)),
     failures.length > 0 && `To list a group: ${listCommand}`,
     lines.length > 0 &&

@@ -5,14 +5,16 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type ListTasksRequest, maxTasksPerPage } from "../../../src/run/api/run-tasks-api.ts";
 import type { RunResult, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import type { Timeline, TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
+import { selectRunUsage } from "../../../src/run/model-usage.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
-import { formatCalls, formatChildren, formatIndependentRuns } from "./format-calls.ts";
+import { formatTable } from "../output.ts";
+import { formatCalls, formatChildren, formatIndependentRuns, toUsageRow, usageColumns } from "./format-calls.ts";
 import { formatPresent, formatRun } from "./format-run.ts";
 import { formatTimeline } from "./format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
-type ShowFlags = Pick<ListTasksRequest, "after" | "limit" | "latest">;
+type ShowFlags = Pick<ListTasksRequest, "after" | "limit" | "latest"> & { readonly all?: boolean };
 
 /** The largest page of `listChildren`. */
 const maxChildren = 200;
@@ -21,9 +23,10 @@ const maxTimelinePages = 20;
 export function addShow(runs: Command): void {
   addStoreFlags(runs.command("show <run>"))
     .description(
-      "show what a run is waiting for, or its error or output, and its tasks, children, submitted runs and model calls",
+      "show what a run is waiting for, or its error or output, and its tasks, children, submitted runs, model calls and cost",
     )
     .option("--latest", "start with the end of the timeline")
+    .option("--all", "also list the succeeded tasks that an agent makes for its own calls and callbacks")
     .option("--after <cursor>", "continue an earlier timeline")
     .addOption(
       integerOption(
@@ -32,11 +35,11 @@ export function addShow(runs: Command): void {
         maxTasksPerPage,
       ).default(50),
     )
-    .action(async (runId: string, { after, limit, latest: fromEnd }: ShowFlags, command: Command) => {
+    .action(async (runId: string, { after, limit, latest: fromEnd, all }: ShowFlags, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const run = await client.get(runId);
         const page = await ifReadable(
-          client.listTasks({ runId: run.runId, after, limit, latest: fromEnd, waits: true }),
+          client.listTasks({ runId: run.runId, after, limit, latest: fromEnd, waits: true, omitInternal: !all }),
         );
         const { waits = [], ...tasks } = page ?? { tasks: [], running: [] };
         const hasTasks = tasks.tasks.length > 0 || tasks.input !== undefined || tasks.next !== undefined;
@@ -48,12 +51,14 @@ export function addShow(runs: Command): void {
         const timeline = await ifReadable(readTimeline(client, runId));
         const allCalls = timeline?.calls ?? [];
         const calls = fromEnd ? allCalls.slice(-limit!) : allCalls.slice(0, limit);
+        const usage = selectRunUsage(run.usage ?? [], allCalls);
         const shown = {
           ...run,
           ...(family && family.counts.total > 0 && { children: family.children, childCounts: family.counts }),
           ...(submitted?.counts.total && { submitted: submitted.children, submittedCounts: submitted.counts }),
           ...(cancelled?.counts.total && { cancelled: cancelled.children, cancelledCounts: cancelled.counts }),
           ...(calls.length > 0 && { calls }),
+          ...(usage.length > 0 && { usage }),
           ...(waitsFor && { waitsFor }),
           ...(hasTasks && tasks),
           ...(waits.length > 0 && { waits }),
@@ -69,8 +74,10 @@ export function addShow(runs: Command): void {
           ...(submitted?.children.length && after === undefined ? [formatIndependentRuns("submitted", submitted)] : []),
           ...(cancelled?.children.length && after === undefined ? [formatIndependentRuns("cancelled", cancelled)] : []),
           ...(calls.length > 0 && after === undefined ? [formatCalls(calls, allCalls.length)] : []),
+          ...(usage.length > 0 && after === undefined ? [formatTable(usageColumns, usage.map(toUsageRow))] : []),
         ];
         output.print(shown, () => blocks.join("\n\n"));
+        if (timeline?.isPartial) output.note("The timeline is too long to read in full, so some calls are not shown.");
         if (!page)
           output.note(
             "The timeline is not shown: the run's residency rule excludes this region, or the server is too old.",
@@ -83,13 +90,13 @@ export function addShow(runs: Command): void {
 async function readTimeline(
   client: Required<RunsApi>,
   runId: string,
-): Promise<Pick<Timeline, "segments"> & { readonly calls: TimelineSpan[] }> {
+): Promise<Pick<Timeline, "segments"> & { readonly calls: TimelineSpan[]; readonly isPartial: boolean }> {
   const pages = [await client.getTimeline({ runId })];
   while (pages.at(-1)!.progress === "more" && pages.length < maxTimelinePages)
     pages.push(await client.getTimeline({ runId, after: pages.at(-1)!.cursor }));
   const spans = pages.flatMap(({ steps }) => steps.flatMap((step) => step.spans));
   const calls = spans.filter(({ kind }) => kind === "model" || kind === "tool").sort((a, b) => a.startMs - b.startMs);
-  return { segments: pages[0]!.segments, calls };
+  return { segments: pages[0]!.segments, calls, isPartial: pages.at(-1)!.progress === "more" };
 }
 
 /** `wait` would stay until a paused run continues, so its questions are read from its checkpoint. */

@@ -15,8 +15,10 @@ export async function readEarlierUsage(
 ): Promise<EarlierUsage | undefined> {
   if (record.state.attempt === 1) return undefined;
   const read = async () => {
-    const total = await readUsage(saver, record);
-    return { run: resumed ? await readUsage(saver, record, { firstAttempt: resumed.attempt }) : total, total };
+    const lastAttempt = record.state.attempt - 1;
+    const total = await readUsage(saver, record, { lastAttempt });
+    const run = resumed ? await readUsage(saver, record, { firstAttempt: resumed.attempt, lastAttempt }) : total;
+    return { run, total };
   };
   return await callStore(ports, read);
 }

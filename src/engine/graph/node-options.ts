@@ -18,6 +18,7 @@ import type {
   PathCall,
   ProgressContext,
   Settings,
+  UsageContext,
 } from "./nodes/function-types.ts";
 import type { Nestable } from "./nodes/node-context.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "./state/channels.ts";
@@ -35,7 +36,7 @@ export type Node<S extends ChannelSpec, Input = StateOf<S>, Context = Settings> 
 /** What `addNode` accepts: a `Node`, or a function that also reports progress. */
 export type NodeWithProgress<S extends ChannelSpec, Input, Context> = (
   state: Input,
-  context: NodeRunContext<Context> & ProgressContext & PatchContext & LogContext,
+  context: NodeRunContext<Context> & ProgressContext & PatchContext & LogContext & UsageContext,
 ) => NodeReturn<S> | Promise<NodeReturn<S>>;
 
 /** The routing function of a conditional edge. */

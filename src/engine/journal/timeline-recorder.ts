@@ -4,8 +4,9 @@ import type { Clock } from "../../ports.ts";
 import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
 import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
 import { failureMessageOf } from "../../run/errors/error-group.ts";
+import { encodeModelUsage, type ModelUsage, sumByModel, sumSpending } from "../../run/model-usage.ts";
 import type { RunNote, RunRecord } from "../../run/run-record.ts";
-import { genAi } from "../../run/telemetry/tracing/gen-ai-attributes.ts";
+import { costAttribute, genAi } from "../../run/telemetry/tracing/gen-ai-attributes.ts";
 import type { Attributes } from "../../run/telemetry/tracing/tracing-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
@@ -28,11 +29,10 @@ export type EndSpan = (
   outcome: TimelineSpan["outcome"],
   inputTokens?: number,
   outputTokens?: number,
-  call?: ModelCallDetails,
+  call?: Partial<ModelCallDetails> & { readonly cost?: number | undefined },
 ) => void;
 
 export interface ModelCallDetails {
-  readonly cost?: number;
   /** Called only if model calls are captured. */
   readonly observe: () => ObservedModelCall;
 }
@@ -66,6 +66,7 @@ export class TimelineRecorder {
   readonly #openCalls: Map<EndSpan, ModelCallDetails["observe"]> = new Map();
   #taskNumber = 0;
   #usage: AttemptUsage;
+  #modelUsage: readonly ModelUsage[] = [];
   /** The number of model calls that the store is known to have. */
   #storedCalls = 0;
 
@@ -86,7 +87,14 @@ export class TimelineRecorder {
     const subgraph = location?.ns ? { ns: location.ns, graph: location.plan.name } : undefined;
     const startMs = this.#clock.wallMs();
     return (outcome, inputTokens = 0, outputTokens = 0, call) => {
-      if (kind === "model") this.#countCall(inputTokens, outputTokens, call?.cost ?? 0);
+      if (kind === "model")
+        this.#countCall({
+          model: name.slice(0, maxNameLength),
+          calls: 1,
+          inputTokens,
+          outputTokens,
+          cost: call?.cost ?? 0,
+        });
       const isFull = this.#spans.length >= maxSpansPerCommit;
       if (isFull && kind !== "model") return;
       const durationMs = Math.max(0, this.#clock.wallMs() - startMs);
@@ -98,20 +106,20 @@ export class TimelineRecorder {
           ...subgraph,
           node: location?.node,
           toolCallId,
-          callId: call && this.#modelCalls?.capture(call.observe),
+          callId: call?.observe && this.#modelCalls?.capture(call.observe),
         });
     };
   }
 
-  #countCall(inputTokens: number, outputTokens: number, cost: number): void {
-    const sum = this.#usage;
-    this.#usage = {
-      attempt: sum.attempt,
-      calls: sum.calls + 1,
-      inputTokens: sum.inputTokens + inputTokens,
-      outputTokens: sum.outputTokens + outputTokens,
-      cost: sum.cost + cost,
-    };
+  /** The attempt's model calls so far. */
+  get modelUsage(): readonly ModelUsage[] {
+    return this.#modelUsage;
+  }
+
+  #countCall(call: ModelUsage): void {
+    this.#modelUsage = sumByModel([...this.#modelUsage, call]);
+    const models = encodeModelUsage(this.#modelUsage);
+    this.#usage = { attempt: this.#usage.attempt, ...sumSpending([this.#usage, call]), models };
   }
 
   /** Saves pending writes, together with the usage of the model calls whose results may be among them. */
@@ -182,7 +190,8 @@ export class TimelineRecorder {
         traced.fail(error);
       },
       end() {
-        end(outcome, Number(results[genAi.inputTokens]) || 0, Number(results[genAi.outputTokens]) || 0, details);
+        const count = (attribute: string) => Number(results[attribute]) || 0;
+        end(outcome, count(genAi.inputTokens), count(genAi.outputTokens), { ...details, cost: count(costAttribute) });
         traced.end();
       },
     };

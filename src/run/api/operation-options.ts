@@ -109,7 +109,7 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   listNamespaces: optionsOf<Data.ListNamespacesRequest>({ prefix: true, suffix: true, maxDepth: true, limit: true, offset: true, ...itemScope }),
   getTimeline: optionsOf<TimelineRequest>({ runId: true, after: true, ...reader }),
   getModelCall: optionsOf<ModelCallRequest>({ runId: true, callId: true, ...reader }),
-  listTasks: optionsOf<ListTasksRequest>({ runId: true, waits: true, latest: true, search: true, ...paging, ...reader }),
+  listTasks: optionsOf<ListTasksRequest>({ runId: true, waits: true, latest: true, search: true, omitInternal: true, ...paging, ...reader }),
   getLog: optionsOf<GetLogRequest>({ runId: true, after: true, follow: true, ...reader }),
   listChildren: optionsOf<ListChildrenRequest>({ runId: true, submitted: true, cancelled: true, statuses: true, ...paging, ...reader }),
   listGraphs: {},
@@ -132,6 +132,7 @@ export const reusedResponses: readonly ReusedResponse[] = [
       endedAtMs: true, caller: true, user: true, metadata: true, correlationId: true, workerId: true, checkpointId: true, error: true,
       history: true, waiting: true, rejection: true, superseded: true, notice: true, after: true, isAnswerPending: true, parentRunId: true,
       submittedBy: true, tenant: true, answer: true, unhandledSignals: true, replacedBy: true, resumeKey: true, repairResult: true,
+      usage: true,
     } satisfies OptionNames<Runs.RunView>,
   },
   {

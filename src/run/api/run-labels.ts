@@ -125,3 +125,8 @@ export function formatMoment(atMs: number, nowMs: number): string {
 function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
+
+/** Whether a turn has made the task for a model call, a tool call or a callback. Its ID is then a JSON list and a number. */
+export function isInternalTask({ id = "" }: { readonly id?: string | undefined }): boolean {
+  return /^\[".*"\]\d+$/s.test(id);
+}

@@ -1,6 +1,7 @@
 /** Statistics of runs. The comment of each number names the `searchRuns` filter that lists its runs. */
 
 import type { ErrorCode } from "../../errors.ts";
+import type { ModelUsage } from "../model-usage.ts";
 import type { RunStatus } from "../run-record.ts";
 import type { RunLine } from "./run-response-types.ts";
 
@@ -44,6 +45,8 @@ export interface WorkflowStats {
   /** The time from submission to end, including waits, of the runs that ended in the period and were not cancelled. */
   readonly medianMs?: number | undefined;
   readonly p95Ms?: number | undefined;
+  /** The model calls of the runs that ended in the period, by model, the most expensive first. Absent if there are none. */
+  readonly usage?: readonly ModelUsage[] | undefined;
   /**
    * The run that has been queued longest, and since when. A run does not count while it waits for its start time or for a paused run
    * on its thread, and its time starts when its last such wait or pause ended.

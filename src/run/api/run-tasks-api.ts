@@ -19,6 +19,8 @@ export interface ListTasksRequest {
   readonly latest?: boolean | undefined;
   /** Lists only the tasks with this status, or with this text in their name or ID, and no waits. Pass it with every page. */
   readonly search?: string | undefined;
+  /** Leaves out the succeeded tasks in which a turn has stored its model calls, tool calls and callbacks. Pass it with every page. */
+  readonly omitInternal?: boolean | undefined;
   /** Rejects the call if the run's residency rule excludes this region. The server sets it from the caller's headers. */
   readonly readerRegion?: string | undefined;
 }

@@ -13,8 +13,10 @@ export interface ChainLimits {
   readonly budget?: { readonly tokens?: number; readonly cost?: number };
 }
 
+export type BudgetLimits = NonNullable<ChainLimits["budget"]>;
+
 const limitNames: OptionNames<ChainLimits> = { timeoutMs: true, maxSteps: true, budget: true };
-export const budgetNames: OptionNames<NonNullable<ChainLimits["budget"]>> = { tokens: true, cost: true };
+export const budgetNames: OptionNames<BudgetLimits> = { tokens: true, cost: true };
 /** About 3,000 years, which keeps the expiry a valid date. */
 const maxTimeoutMs = 1e14;
 

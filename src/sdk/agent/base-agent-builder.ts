@@ -15,6 +15,7 @@ import type { RetryPolicy } from "../../engine/policy/retry.ts";
 import type { TimeoutPolicy } from "../../engine/policy/timeout.ts";
 import { checkNames, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { checkPrice, type Price } from "../../run/model-price.ts";
 import { parseRuleNames } from "../../run/residency/rule.ts";
 import type { ClusterBinding } from "../state-graph/binding-types.ts";
 import type { StateGraphCompileOptions } from "../state-graph/state-graph.ts";
@@ -30,7 +31,6 @@ import { type AgentState, agentNodes, type ReactAgentOptions } from "./react-age
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";
-import { checkPrice, type Price } from "./usage/token-usage.ts";
 
 type Saver = Exclude<NonNullable<StateGraphCompileOptions["checkpointer"]>, boolean>;
 

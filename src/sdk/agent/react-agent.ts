@@ -26,6 +26,7 @@ import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
+import { createModelAccounting } from "./usage/model-accounting.ts";
 import { type Usage, usageChannel } from "./usage/token-usage.ts";
 
 /** Options for `createReactAgent`. */
@@ -103,7 +104,12 @@ export function createReactAgent<Output = undefined>(
   const plan = planAgent(createGraph, { name: "agent", tools: byName, route, targets: ["tools", END] }, compile);
   const agent = describeAgent("react", options, tools);
   return new CompiledGraph(
-    { ...attachToolManifest(plan, tools), ...readContextSchema(options.context), agent },
+    {
+      ...attachToolManifest(plan, tools),
+      ...readContextSchema(options.context),
+      agent,
+      models: createModelAccounting(options, options.llm),
+    },
     compile,
   );
 }

@@ -7,6 +7,7 @@ import type {
   NodeRunContext,
   PatchContext,
   ProgressContext,
+  UsageContext,
 } from "../../engine/graph/nodes/function-types.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import type { StandardSchema } from "../../engine/graph/standard-schema.ts";
@@ -164,7 +165,7 @@ export interface Entrypoint {
           ListenerOptions<Start, Starts, Cancel, Cancels>),
     run: (
       input: SchemaOutput<Schema, ListenerInput<Start, Starts, Input>>,
-      context: NodeRunContext & ProgressContext & PatchContext & LogContext,
+      context: NodeRunContext & ProgressContext & PatchContext & LogContext & UsageContext,
     ) => Returned | Promise<Returned>,
   ): WorkflowOf<SchemaInput<Schema, ListenerInput<Start, Starts, Input>>, ValueOf<Returned>, Signals, Progress, Key>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */

@@ -2,6 +2,14 @@
 
 import type { Ids } from "../../ports.ts";
 import { recordsOf, writerIdsOf } from "../../run/former-records.ts";
+import {
+  decodeModelUsage,
+  type ModelUsage,
+  noSpending,
+  type Spending,
+  sumByModel,
+  sumSpending,
+} from "../../run/model-usage.ts";
 import { noteOf, type RunRecord } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { readDocumentVersion, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
@@ -19,7 +27,7 @@ import {
 import { CommitReader } from "../checkpoint/read/commit-reader.ts";
 import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 
-export type Usage = Omit<AttemptUsage, "attempt">;
+export type Usage = Spending;
 
 /** A part of a run's work, such as that since its last retry. Default: all of it. */
 export interface UsageRange {
@@ -39,13 +47,22 @@ interface Subtotals {
   readonly lastTicket?: number;
 }
 
-/** Reads each commit once, although all attempts of a workflow store their calls on one checkpoint. */
 export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange = {}): Promise<Usage> {
+  return (await countUsage(saver, run, range)).total();
+}
+
+/** Leaves out the calls in pruned checkpoints, and those that a release before 0.9 stored. */
+export async function readUsageByModel(saver: Saver, run: RunRecord, range: UsageRange): Promise<ModelUsage[]> {
+  return (await countUsage(saver, run, range)).byModel();
+}
+
+/** Reads each commit once, although all attempts of a workflow store their calls on one checkpoint. */
+async function countUsage(saver: Saver, run: RunRecord, range: UsageRange): Promise<UsageCounter> {
   const { spec, state } = run;
   const { firstAttempt = 1, lastAttempt = Number.POSITIVE_INFINITY } = range;
   const { sinceMs = firstAttempt > 1 ? Number.POSITIVE_INFINITY : 0 } = range;
   const counter = new UsageCounter();
-  if (state.base === undefined) return counter.total();
+  if (state.base === undefined) return counter;
   const records = recordsOf(run);
   const stored = state.woken ? await readSubtotals(saver, spec.runId) : {};
   const subtotal = selectSubtotal(stored, firstAttempt, lastAttempt, sinceMs <= spec.createdAtMs);
@@ -73,7 +90,8 @@ export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange 
       if (usage) add(usage.runId, { usage, spans: [] });
     }
   }
-  return sumUsage([counter.total(), ...(subtotal ? [subtotal.usage] : [])]);
+  counter.subtotal = subtotal?.usage ?? noSpending;
+  return counter;
 }
 
 function selectSubtotal(
@@ -128,7 +146,8 @@ async function findStartSeq(saver: Saver, { spec, state }: RunRecord): Promise<n
 }
 
 class UsageCounter {
-  readonly #byAttempt: Map<string, Usage> = new Map();
+  subtotal: Usage = noSpending;
+  readonly #byAttempt: Map<string, AttemptUsage> = new Map();
   /** The calls that releases before 0.6 stored, which have only spans. */
   readonly #spans: Usage[] = [];
 
@@ -140,11 +159,10 @@ class UsageCounter {
   }
 
   total(): Usage {
-    return sumUsage([...this.#byAttempt.values(), ...this.#spans]);
+    return sumSpending([...this.#byAttempt.values(), ...this.#spans, this.subtotal]);
   }
-}
 
-function sumUsage(parts: readonly Usage[]): Usage {
-  const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
-  return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
+  byModel(): ModelUsage[] {
+    return sumByModel([...this.#byAttempt.values()].flatMap(({ models }) => decodeModelUsage(models)));
+  }
 }

@@ -361,6 +361,10 @@ it("includes the children and their children in a run's tokens and cost", async 
   await ui.open("runs?id=survey");
   await ui.page.waitForSelector("dt:text('Cost') + dd:text-is('0.02')");
   await ui.see("1,600 in, 200 out", "dt:text('Tokens') + dd");
+  await ui.open("workflows");
+  await ui.see("Input tokens", ".card:has-text('Tokens and cost')");
+  await ui.see("0.00402", "tr:has-text('refunds'):has([data-label=Cost])");
+  await ui.audit("workflows-cost");
 });
 
 it("leaves children to their parent in a bulk action", async () => {

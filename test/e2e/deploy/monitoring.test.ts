@@ -5,7 +5,12 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it, test } from "vitest";
-import { type MetricDefinition, metricDefinitions } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import {
+  type MetricDefinition,
+  type MetricName,
+  metricDefinitions,
+} from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import { prometheusMetricName, prometheusName } from "../../../src/run/telemetry/metrics/prometheus-text.ts";
 import { root } from "../../support/imports.ts";
 import { requireProgram } from "../../support/tools.ts";
 import { kustomize, parseYaml } from "./manifests.ts";
@@ -56,16 +61,23 @@ function toSeconds(duration: string): number {
 
 /** Lists the unknown metrics and labels in a query. */
 function findUnknownNames(query: string): string[] {
-  const known: Readonly<Record<string, MetricDefinition>> = metricDefinitions;
-  return [...query.matchAll(/\b(agentmatic_\w+)(?:\{([^}]*)\})?/g)].flatMap(([, name = "", matchers = ""]) => {
-    const histogram = known[name.replace(/_(bucket|sum|count)$/, "")];
-    const definition = known[name] ?? (histogram?.kind === "histogram" ? histogram : undefined);
-    if (!definition) return [`no worker exports ${name}`];
-    // Prometheus adds the `instance` and `namespace` labels when it scrapes.
-    const labels = [...definition.labels, "le", "instance", "namespace"];
-    const named = [...matchers.matchAll(/(\w+)(?:=|!=|=~|!~)"/g)].map(([, label = ""]) => label);
-    return named.filter((label) => !labels.includes(label)).map((label) => `${name} has no label ${label}`);
-  });
+  const known: Readonly<Record<string, MetricDefinition>> = Object.fromEntries(
+    Object.entries(metricDefinitions).map(([name, definition]) => [
+      prometheusMetricName(name as MetricName),
+      definition,
+    ]),
+  );
+  return [...query.matchAll(/\b(agentmatic_\w+|gen_ai_client_\w+)(?:\{([^}]*)\})?/g)].flatMap(
+    ([, name = "", matchers = ""]) => {
+      const histogram = known[name.replace(/_(bucket|sum|count)$/, "")];
+      const definition = known[name] ?? (histogram?.kind === "histogram" ? histogram : undefined);
+      if (!definition) return [`no worker exports ${name}`];
+      // Prometheus adds the `instance` and `namespace` labels when it scrapes.
+      const labels = [...definition.labels.map(prometheusName), "le", "instance", "namespace"];
+      const named = [...matchers.matchAll(/(\w+)(?:=|!=|=~|!~)"/g)].map(([, label = ""]) => label);
+      return named.filter((label) => !labels.includes(label)).map((label) => `${name} has no label ${label}`);
+    },
+  );
 }
 
 test("every alert has a passing promtool test", () => {

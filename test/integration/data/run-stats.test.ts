@@ -34,6 +34,17 @@ const mail = workflow(
   (_to: string, ctx) => ctx.waitForSignal("go"),
 );
 
+const summarize = workflow("summarize", async (steps: string[], ctx) => {
+  const price = { inputPerMillion: 500_000, outputPerMillion: 0 };
+  for (const [id, model] of steps.entries()) {
+    if (model === "ask") await ctx.interrupt("Continue?", { id });
+    else
+      await ctx.task({ name: "call", id }, () =>
+        ctx.recordUsage({ model, usage: { inputTokens: 3, outputTokens: 1 }, price }),
+      );
+  }
+});
+
 async function listIds(runs: Pick<DataApi, "searchRuns">, filter: SearchRunsRequest): Promise<string[]> {
   const ids: string[] = [];
   for (let after: string | undefined; ; ) {
@@ -82,11 +93,35 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
     onTestFinished(() => context.dispose());
     const plain = await context.open();
     const saver = isEncrypted ? encrypted(plain, { keys }) : plain;
-    const app = await inApp({ job, sync, assess, review, mail }, saver);
+    const app = await inApp({ job, sync, assess, review, mail, summarize }, saver);
     const reaches = (runId: string, status: RunStatus) =>
       vi.waitUntil(async () => (await app.runs.get(runId)).status === status, { timeout: 30_000, interval: 20 });
     return { saver, app, reaches };
   }
+
+  test("the tokens and cost of ended runs add up by model", async () => {
+    const { app, reaches } = await start();
+    const odd = 'mö;,"modelUsage":"\0';
+    const submit = async (runId: string, steps: string[], status: RunStatus, options = {}) => {
+      await app.graphs.summarize.submit(steps, { runId, ...options });
+      await reaches(runId, status);
+    };
+    await submit("plain", ["large", "large"], "succeeded");
+    await submit("none", [], "succeeded");
+    await submit("tenant", [odd], "succeeded", { tenant: "acme" });
+    for (const runId of ["answered", "stopped", "waiting"]) await submit(runId, ["large", "ask", odd], "interrupted");
+    await Promise.all([app.runs.resume({ threadId: "answered", answer: true }), app.runs.cancel("stopped")]);
+    await Promise.all([reaches("answered", "succeeded"), reaches("stopped", "cancelled")]);
+    const usageOf = (model: string, calls: number) => ({
+      model,
+      calls,
+      inputTokens: 3 * calls,
+      outputTokens: calls,
+      cost: 1.5 * calls,
+    });
+    expect((await app.runs.getStats({})).workflows[0]!.usage).toEqual([usageOf("large", 4), usageOf(odd, 2)]);
+    expect((await app.runs.getStats({ tenant: "acme" })).workflows[0]!.usage).toEqual([usageOf(odd, 1)]);
+  });
 
   test("a run that pauses counts once, and failures are grouped", async () => {
     const { app, saver, reaches } = await start();

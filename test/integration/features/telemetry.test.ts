@@ -149,7 +149,7 @@ describe("the spans of a run", () => {
       "agentmatic.status": "succeeded",
       "agentmatic.correlation.id": "c-1",
       "gen_ai.operation.name": "invoke_workflow",
-      "gen_ai.workflow.name": "counting",
+      "gen_ai.agent.name": "counting",
       "gen_ai.conversation.id": "t",
     });
     expect(jsonAttribute(first, "agentmatic.node.input")).toEqual({ n: 1, log: ["zero"] });
@@ -194,7 +194,7 @@ describe("the spans of a run", () => {
       role: "assistant",
       parts: [{ type: "tool_call", id: "c1", name: "weather", arguments: { city: "Rome" } }],
     };
-    expect(jsonAttribute(asked, "gen_ai.output.messages")).toEqual([{ ...request, finish_reason: "tool_call" }]);
+    expect(jsonAttribute(asked, "gen_ai.output.messages")).toEqual([request]);
     expect(jsonAttribute(spansNamed("agentmatic.model.call")[1], "gen_ai.input.messages")).toEqual([
       { role: "user", parts: [{ type: "text", content: "How is it in Rome?" }] },
       request,
@@ -318,32 +318,48 @@ describe("the spans of a run", () => {
   it.each([
     ["a sampled run", 1, {}],
     ["an unsampled, stored run", 0, { checkpointer: new MemorySaver() }],
-  ])("report cached and reasoning tokens, and the metric counts those of %s", async (_name, ratio, options) => {
-    startRecording({}, ratio);
-    const { metrics, render } = prometheusMetrics();
-    installMetrics(metrics);
-    onTestFinished(() => installMetrics(noMetrics));
-    const usage = {
-      inputTokens: { total: 1_000, noCache: 70, cacheRead: 900, cacheWrite: 30 },
-      outputTokens: { total: 50, text: 30, reasoning: 20 },
-    };
-    const llm = wrapLanguageModel({
-      model: scriptedModel(["Hello."]),
-      middleware: { wrapGenerate: async ({ doGenerate }) => ({ ...(await doGenerate()), usage }) },
-    });
-    await new Agent(createReactAgent({ name: "greeter", llm, tools: [], ...options })).invoke("Hi", { threadId: "t" });
-    const expected = {
-      "gen_ai.usage.input_tokens": 1_000,
-      "gen_ai.usage.cache_read.input_tokens": 900,
-      "gen_ai.usage.cache_write.input_tokens": 30,
-      "gen_ai.usage.reasoning.output_tokens": 20,
-    };
-    expect(spansNamed("agentmatic.model.call").map((span) => span.attributes)).toMatchObject(ratio ? [expected] : []);
-    expect((await render()).match(/^gen_ai_client_token_usage_sum.*/gm)).toEqual([
-      expect.stringMatching(/gen_ai_request_model="scripted",gen_ai_token_type="input"} 1000$/),
-      expect.stringMatching(/gen_ai_token_type="output"} 50$/),
-    ]);
-  });
+  ])(
+    "report cost and cached and reasoning tokens, and the metrics count those of %s",
+    async (_name, ratio, options) => {
+      startRecording({}, ratio);
+      const { metrics, render } = prometheusMetrics();
+      installMetrics(metrics);
+      onTestFinished(() => installMetrics(noMetrics));
+      const usage = {
+        inputTokens: { total: 1_000, noCache: 70, cacheRead: 900, cacheWrite: 30 },
+        outputTokens: { total: 50, text: 30, reasoning: 20 },
+      };
+      const llm = wrapLanguageModel({
+        model: scriptedModel(["Hello."]),
+        middleware: { wrapGenerate: async ({ doGenerate }) => ({ ...(await doGenerate()), usage }) },
+      });
+      const price = { inputPerMillion: 1_000, outputPerMillion: 20_000 };
+      await new Agent(createReactAgent({ name: "greeter", llm, price, ...options })).invoke("Hi", { threadId: "t" });
+      const expected = {
+        "gen_ai.usage.input_tokens": 1_000,
+        "gen_ai.usage.cache_read.input_tokens": 900,
+        "gen_ai.usage.cache_write.input_tokens": 30,
+        "gen_ai.usage.reasoning.output_tokens": 20,
+        "agentmatic.cost": 2,
+        "agentmatic.workflow": "greeter",
+      };
+      expect(spansNamed("agentmatic.model.call").map((span) => span.attributes)).toMatchObject(ratio ? [expected] : []);
+      const series =
+        /^(?:gen_ai_client_inference|agentmatic_model)_(\w+(?:_total|_sum))\{graph="greeter".*model="scripted".*\} (.+)$/gm;
+      expect(
+        Object.fromEntries([...(await render()).matchAll(series)].map(([, name, value]) => [name, value])),
+      ).toEqual({
+        usage_input_tokens_total: "1000",
+        usage_output_tokens_total: "50",
+        usage_cache_read_input_tokens_total: "900",
+        usage_cache_write_input_tokens_total: "30",
+        usage_reasoning_output_tokens_total: "20",
+        operation_input_tokens_sum: "1000",
+        operation_output_tokens_sum: "50",
+        cost_total: "2",
+      });
+    },
+  );
 
   it("link a resumed run to the interrupted one", async () => {
     startRecording();

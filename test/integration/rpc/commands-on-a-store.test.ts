@@ -12,6 +12,7 @@ import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { toNodeHandler } from "../../../adapters/node/mod.ts";
 import { type SubmittedRun, workflow } from "../../../src/mod.ts";
 import { durableCall } from "../../../src/sdk/ai-sdk/durable/durable-call.ts";
+import { durableTurn, generateText as generateInTurn } from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { bundled } from "../../support/bundle.ts";
 import { invalidField } from "../../support/error-matchers.ts";
@@ -69,10 +70,17 @@ function createProject(options: Omit<AppOptions, "graphs"> = {}) {
   const pay = workflow("pay", (_input: string, ctx) =>
     ctx.task({ name: "transfer", retry: { maxAttempts: 1 }, timeout: 5 }, () => new Promise(() => {})),
   );
+  const price = { inputPerMillion: 1_000, outputPerMillion: 0 };
+  const usage = { inputTokens: 1_000, outputTokens: 10 };
+  const answer = durableTurn({ name: "answer", price }, async (prompt: string, ctx) => {
+    await ctx.task("classify", () => ctx.recordUsage({ model: "small", usage }));
+    const model = scriptedModel(["Hello."], { modelId: "large", usage });
+    return (await generateInTurn({ model, prompt, onStepEnd() {} })).text;
+  });
   const start = async () => {
     const logger = { log: (...line: unknown[]) => void world.logs.push(JSON.stringify(line)) };
     const app = createApp({
-      graphs: { invoice, ship, seat, post, edit, batch, pay },
+      graphs: { invoice, ship, seat, post, edit, batch, pay, answer },
       store,
       logger,
       takeoverMs: 600,
@@ -293,4 +301,18 @@ test("runs stats counts and groups failures, except for a caller outside their r
     failures: [{ count: 1 }],
   });
   expect(await readIn("us-east-1")).toMatchObject({ workflows: [], failures: [] });
+}, 60_000);
+
+test("runs show and runs stats have tokens and cost by model, and a turn's own tasks are hidden", async () => {
+  const { start, cli } = createProject();
+  const app = await start();
+  await app.runs.wait((await app.runs.submit({ runId: "hello", graph: "answer", input: "Hi" })).runId);
+
+  const { output } = await cli("runs show hello --app");
+
+  expect(output).toMatch(/^large +1 +1000 +10 +1.00\nsmall +1 +1000 +10 +-$/m);
+  expect(output).toMatch(/^classify /m);
+  expect(output).not.toMatch(/onStepEnd|generateText#/);
+  expect((await cli("runs show hello --all --app")).output).toMatch(/^onStepEnd /m);
+  expect((await cli("runs stats --app")).output).toMatch(/^answer +large +1 +1000 +10 +1.00$/m);
 }, 60_000);

@@ -18,8 +18,13 @@ import type { Ports } from "../../../src/ports.ts";
 import { buildRunSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
 import type { TraceContext } from "../../../src/run/run-record.ts";
-import { metricDefinitions, metricNames } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import {
+  type MetricName,
+  metricDefinitions,
+  metricNames,
+} from "../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { installMetrics, noMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import { prometheusMetricName, prometheusName } from "../../../src/run/telemetry/metrics/prometheus-text.ts";
 import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import {
@@ -47,7 +52,7 @@ describe("Prometheus text", () => {
     }
     const text = await render();
     for (const [otelName, { kind, help, labels: otelLabels }] of Object.entries(metricDefinitions)) {
-      const [name, ...labels] = [otelName, ...otelLabels].map((each) => each.replaceAll(".", "_"));
+      const [name, labels] = [prometheusMetricName(otelName as MetricName), otelLabels.map(prometheusName)];
       expect(text).toContain(`# HELP ${name} ${help}\n# TYPE ${name} ${kind}\n`);
       const series = labels.length === 0 ? "" : `{${labels.map((label) => `${label}="x"`).join(",")}}`;
       expect(text).toContain(kind === "histogram" ? `${name}_sum${series} 2\n` : `${name}${series} 2\n`);
@@ -162,7 +167,7 @@ describe("spans", () => {
     expect(outer?.parentSpanContext?.spanId).toBe("b7ad6b7169203331");
     expect(outer?.attributes).toMatchObject({
       ...attributes,
-      "gen_ai.workflow.name": "g",
+      "gen_ai.agent.name": "g",
       "gen_ai.conversation.id": "t",
     });
   });

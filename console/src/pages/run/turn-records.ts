@@ -1,15 +1,13 @@
 /** A turn records each callback of the AI SDK as a task, and its response as events. These functions keep what its author wrote. */
 import type { JsonValue } from "@bufbuild/protobuf";
+import { isInternalTask } from "../../../../src/run/api/run-labels.ts";
 import { isObject, type RunTask } from "../../api/messages.ts";
-
-/** The ID of such a task is a JSON list and a number. */
-const recordIdPattern = /^\[".*"\]\d+$/s;
 
 /** Leaves out callbacks that have succeeded, and reduces model and tool calls to their content. */
 export function simplifyTurnTasks(tasks: readonly RunTask[]): RunTask[] {
   return tasks.flatMap((task) => {
-    const { name, id = "", status, resultJson = "null" } = task;
-    if (!recordIdPattern.test(id)) return task;
+    const { name, status, resultJson = "null" } = task;
+    if (!isInternalTask(task)) return task;
     if (name !== "model" && !name.startsWith("tool ") && status === "succeeded") return [];
     const record = readPath(JSON.parse(resultJson), "value", "value");
     const content = name === "model" ? readModelResponse(record) : readToolCall(record);

@@ -1,6 +1,7 @@
 /** The figures of a row in the list of runs. They come from the calls that a run's page makes, so the two agree. */
 import { useQuery } from "@tanstack/react-query";
 import { isFollowUpRun } from "../../../../src/run/child-ids.ts";
+import { selectRunUsage } from "../../../../src/run/model-usage.ts";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
 import { isUnfinished, type Run, revisionOf, valuesOf } from "../../api/messages.ts";
@@ -29,11 +30,12 @@ export function useRunSummary(run: Run, enabled: boolean): RunSummary {
     queryFn: async ({ client: cache, signal }) => {
       const { parts, isPartial } = await readParts(run, signal);
       const children = await readChildUsage(cache, run.runId, signal, maxDescendants);
-      const spans = [...parts.flatMap(({ steps }) => steps.flatMap((step) => step.spans)), ...children.modelCalls];
+      const ownSpans = parts.flatMap(({ steps }) => steps.flatMap((step) => step.spans));
+      const spans = [...ownSpans, ...children.modelCalls];
       const rows = toRunRows(parts, Date.now());
       return {
         durationMs: rows.length > 0 ? timeRangeOf(rows).durationMs : 0,
-        cost: sumOf(spans, ({ cost = 0 }) => cost),
+        cost: sumOf([...selectRunUsage(run.usage, ownSpans), ...children.modelCalls], ({ cost = 0 }) => cost),
         isPartial: isPartial || children.isPartial || spans.some(({ cost, inputTokens }) => inputTokens > 0 && !cost),
         isLive: isUnfinished(run) || (run.waiting !== undefined && run.waiting.reason !== "answer") || children.isLive,
         inputCheckpointId: findInputCheckpoint(parts[0]!),

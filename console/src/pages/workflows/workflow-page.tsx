@@ -11,6 +11,7 @@ import { formatDuration } from "../../format.ts";
 import { href } from "../../router.ts";
 import { EndsChart, peakOf } from "./ends-chart.tsx";
 import { CountLink, DurationLink, PeriodPicker, ScanNotice, Totals } from "./stats-figures.tsx";
+import { UsageCard } from "./usage-card.tsx";
 import { type Period, runsOf, useStats } from "./use-stats.ts";
 
 const intervals = 48;
@@ -26,6 +27,7 @@ export function WorkflowPage({ id: graph }: { id: string }): ReactNode {
             <Totals stats={stats} graph={graph} />
             {stats.workflows[0] && <EndsCard workflow={stats.workflows[0]} period={stats} />}
             <Failures graph={graph} stats={stats} />
+            <UsageCard workflows={stats.workflows} />
             {stats.lines.length > 0 && (
               <Card title="Limits and keys" note="Longest line first">
                 <Table columns={["Limit or key", "Holding", "In line", "Held by"]}>

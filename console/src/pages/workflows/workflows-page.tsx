@@ -15,6 +15,7 @@ import {
   ScanNotice,
   Totals,
 } from "./stats-figures.tsx";
+import { UsageCard } from "./usage-card.tsx";
 import { countOf, measuredRuns, measures, useStats } from "./use-stats.ts";
 
 const intervals = 24;
@@ -56,6 +57,7 @@ function WorkflowList({ stats }: { stats: GetStatsResponse }): ReactNode {
           </Table>
         )}
       </div>
+      <UsageCard workflows={stats.workflows} />
     </>
   );
 }

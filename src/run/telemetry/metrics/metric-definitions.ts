@@ -35,8 +35,15 @@ export const metricNames = {
   residencyUnrecorded: "agentmatic_residency_unrecorded_total",
   insecure: "agentmatic_insecure",
   info: "agentmatic_info",
-  /** Named by OpenTelemetry's GenAI conventions. Prometheus shows its dots, and those of its labels, as underscores. */
-  tokenUsage: "gen_ai.client.token.usage",
+  modelCost: "agentmatic_model_cost_total",
+  // OpenTelemetry's GenAI conventions name the rest. Prometheus shows their dots, and those of their labels, as underscores.
+  inputTokens: "gen_ai.client.inference.usage.input_tokens",
+  outputTokens: "gen_ai.client.inference.usage.output_tokens",
+  cacheReadTokens: "gen_ai.client.inference.usage.cache_read.input_tokens",
+  cacheWriteTokens: "gen_ai.client.inference.usage.cache_write.input_tokens",
+  reasoningTokens: "gen_ai.client.inference.usage.reasoning.output_tokens",
+  inputTokensPerCall: "gen_ai.client.inference.operation.input_tokens",
+  outputTokensPerCall: "gen_ai.client.inference.operation.output_tokens",
 } as const;
 
 export type MetricName = (typeof metricNames)[keyof typeof metricNames];
@@ -58,6 +65,8 @@ const millisecondBuckets = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1
 const waitBuckets = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300];
 const stepBuckets = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300];
 const tokenBuckets = Array.from({ length: 14 }, (_, power) => 4 ** power);
+const modelLabels = ["graph", "gen_ai.operation.name", "gen_ai.provider.name", "gen_ai.request.model"];
+const tokenLabels = [...modelLabels, "gen_ai.token.modality"];
 const runBuckets = [0.01, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600];
 const durationBuckets = [0.1, 0.5, 1, 5, 15, 60, 300, 900, 3_600, 21_600, 86_400, 604_800];
 
@@ -182,10 +191,46 @@ export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> =
     help: "Node retries after a failed attempt.",
     labels: [],
   },
-  "gen_ai.client.token.usage": {
+  agentmatic_model_cost_total: {
+    kind: "counter",
+    help: "Cost of the model calls that have a price, in its currency.",
+    labels: modelLabels,
+  },
+  "gen_ai.client.inference.usage.input_tokens": {
+    kind: "counter",
+    help: "Input tokens of model calls, including cached ones.",
+    labels: tokenLabels,
+  },
+  "gen_ai.client.inference.usage.output_tokens": {
+    kind: "counter",
+    help: "Output tokens of model calls, including those for reasoning.",
+    labels: tokenLabels,
+  },
+  "gen_ai.client.inference.usage.cache_read.input_tokens": {
+    kind: "counter",
+    help: "Input tokens read from a provider's cache.",
+    labels: tokenLabels,
+  },
+  "gen_ai.client.inference.usage.cache_write.input_tokens": {
+    kind: "counter",
+    help: "Input tokens written to a provider's cache.",
+    labels: tokenLabels,
+  },
+  "gen_ai.client.inference.usage.reasoning.output_tokens": {
+    kind: "counter",
+    help: "Output tokens used for reasoning.",
+    labels: modelLabels,
+  },
+  "gen_ai.client.inference.operation.input_tokens": {
     kind: "histogram",
-    help: "Input and output tokens of a model request.",
-    labels: ["gen_ai.operation.name", "gen_ai.provider.name", "gen_ai.request.model", "gen_ai.token.type"],
+    help: "Input tokens of one model call, or 0 if it failed.",
+    labels: [...modelLabels, "error.type"],
+    buckets: tokenBuckets,
+  },
+  "gen_ai.client.inference.operation.output_tokens": {
+    kind: "histogram",
+    help: "Output tokens of one model call, or 0 if it failed.",
+    labels: [...modelLabels, "error.type"],
     buckets: tokenBuckets,
   },
   agentmatic_breakers: {

@@ -35,7 +35,7 @@ export class PrometheusTextMetrics implements Metrics {
     const lines: string[] = [];
     for (const [metric, all] of this.#metrics) {
       const { kind, help } = metricDefinitions[metric];
-      const name = prometheusName(metric);
+      const name = prometheusMetricName(metric);
       lines.push(`# HELP ${name} ${help}`, `# TYPE ${name} ${kind}`);
       for (const [labels, series] of all) {
         if (kind === "histogram") lines.push(...histogram(metric, labels, series));
@@ -61,12 +61,18 @@ export function prometheusName(name: string): string {
   return name.replaceAll(".", "_");
 }
 
+/** Like OpenTelemetry's own exporter, this gives every counter the suffix `_total`. */
+export function prometheusMetricName(name: MetricName): string {
+  const isUnsuffixed = metricDefinitions[name].kind === "counter" && !name.endsWith("_total");
+  return prometheusName(isUnsuffixed ? `${name}_total` : name);
+}
+
 function boundsOf(name: MetricName): readonly number[] {
   return metricDefinitions[name].buckets ?? [];
 }
 
 function* histogram(metric: MetricName, labels: string, { value, count, upTo }: Series): Generator<string> {
-  const name = prometheusName(metric);
+  const name = prometheusMetricName(metric);
   const before = labels === "" ? "" : `${labels},`;
   for (const [index, bound] of boundsOf(metric).entries()) {
     yield `${name}_bucket{${before}le="${bound}"} ${upTo[index] ?? 0}`;

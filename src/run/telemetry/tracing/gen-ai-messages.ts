@@ -7,17 +7,11 @@ type Fields = Readonly<Record<string, unknown>>;
 /** Starts the message that holds a conversation's summary. Redaction recognizes the summary by it. */
 export const summaryHeading = "Summary of the earlier conversation:\n";
 
-const finishReasons: ReadonlyMap<string, string> = new Map([
-  ["tool-calls", "tool_call"],
-  ["content-filter", "content_filter"],
-]);
-
-/** Returns the value of `gen_ai.input.messages`, or of `gen_ai.output.messages` if a finish reason is given. */
-export function toGenAiMessages(messages: unknown, finishReason?: string): unknown {
+/** Returns the value of `gen_ai.input.messages` or `gen_ai.output.messages`. */
+export function toGenAiMessages(messages: unknown): unknown {
   if (!Array.isArray(messages)) return messages;
-  const finish = finishReason ? { finish_reason: finishReasons.get(finishReason) ?? finishReason } : {};
   return messages.map((message: unknown) =>
-    hasFields(message) ? { role: message.role, parts: [message.content ?? []].flat().map(toPart), ...finish } : message,
+    hasFields(message) ? { role: message.role, parts: [message.content ?? []].flat().map(toPart) } : message,
   );
 }
 
@@ -44,7 +38,7 @@ function responseOf({ output, result }: Fields): unknown {
 }
 
 function toFilePart({ mediaType, data }: Fields): unknown {
-  const media = { modality: String(mediaType).split("/")[0], mime_type: mediaType };
+  const media = { modality: /^(image|video|audio)\b/.exec(String(mediaType))?.[1] ?? "document", mime_type: mediaType };
   if (hasFields(data) && data.type === "url") return { type: "uri", ...media, uri: data.url };
   return { type: "blob", ...media, content: hasFields(data) ? (data.data ?? data) : data };
 }

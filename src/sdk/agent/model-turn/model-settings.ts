@@ -7,6 +7,7 @@ import { checkSharedLimit, type SharedModelLimit } from "../../../engine/policy/
 import { checkRetry, type RetryPolicy } from "../../../engine/policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../../engine/policy/timeout.ts";
 import { invalid, type OptionNames } from "../../../errors.ts";
+import { checkPrice, type Price } from "../../../run/model-price.ts";
 import { compileOptionNames, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
 import { type ContextWindowOptions, readContextWindow } from "../context/context-window-options.ts";
 import { checkModel, type LanguageModel } from "../model/ai-sdk-version-adapter.ts";
@@ -16,7 +17,6 @@ import { type AlternativeModel, readFallbacks, toStepTimeout } from "../model/re
 import { checkRateLimit, type RateLimitPolicy } from "../model/retry/provider-rate-limit.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
 import { checkBudgetOption } from "../usage/budget.ts";
-import { checkPrice, type Price } from "../usage/token-usage.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";

@@ -2,6 +2,7 @@
 
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { checkPrice } from "../../../run/model-price.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
 import { checkModel, type LanguageModel } from "../model/ai-sdk-version-adapter.ts";
@@ -9,7 +10,7 @@ import { type CallSettings, callSettingNames, mergeCallSettings, readCallSetting
 import type { ModelRequestOptions } from "../model/request-model.ts";
 import { type AlternativeModel, alternativeModelNames, switchModel } from "../model/retry/fallback-models.ts";
 import { checkRegionName } from "../tools/tool.ts";
-import { checkPrice, currentUsage, type Usage } from "../usage/token-usage.ts";
+import { currentUsage, type Usage } from "../usage/token-usage.ts";
 
 /** The agent's state at the start of a model turn. */
 export interface Conversation {

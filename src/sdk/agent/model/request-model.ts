@@ -4,11 +4,12 @@ import type { LanguageModelV4CallOptions, LanguageModelV4GenerateResult } from "
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { type SharedModelLimit, selectLimit } from "../../../engine/policy/rate-limit/limit-policy.ts";
 import { type TimeoutPolicy, withTimeout } from "../../../engine/policy/timeout.ts";
+import type { Price } from "../../../run/model-price.ts";
 import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { unwrapBlockedRequest } from "../../../run/residency/outbound/check-request.ts";
 import { noSpan } from "../../../run/telemetry/tracing/tracing-interface.ts";
 import { withoutClientKeys } from "../../../util/client-keys.ts";
-import { addUsage, type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
+import { addUsage, type Usage, usageOfCall } from "../usage/token-usage.ts";
 import { AdaptedRequest, type ModelRequest } from "./adapt-request.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
 import type { CallSettings } from "./call-settings.ts";

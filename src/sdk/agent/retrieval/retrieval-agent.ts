@@ -23,6 +23,7 @@ import {
 } from "../model-turn/model-settings.ts";
 import { runModelTurn } from "../model-turn/model-turn.ts";
 import { checkRegionName } from "../tools/tool.ts";
+import { createModelAccounting } from "../usage/model-accounting.ts";
 import { type Usage, usageChannel } from "../usage/token-usage.ts";
 import { type Citation, resolveCitations } from "./citations.ts";
 import {
@@ -184,7 +185,10 @@ export function createRetrievalAgent(
       .addEdge("retrieve", "rerank")
       .addEdge("rerank", "answer");
   const agent = describeAgent("retrieval", { ...others, system: system ?? "" });
-  return new CompiledGraph({ ...graph.compile(compile).plan, agent }, compile);
+  return new CompiledGraph(
+    { ...graph.compile(compile).plan, agent, models: createModelAccounting(others, others.llm) },
+    compile,
+  );
 }
 
 export function createRetrievalChannels(): RetrievalChannels {

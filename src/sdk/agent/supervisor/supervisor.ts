@@ -30,6 +30,7 @@ import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
+import { createModelAccounting } from "../usage/model-accounting.ts";
 import { type Usage, usageChannel } from "../usage/token-usage.ts";
 import { planAgent } from "./background-tasks.ts";
 import { checkDelegation, type DelegationOptions, delegationNames } from "./delegation.ts";
@@ -139,7 +140,11 @@ export function createSupervisor(
   const model = { name: supervisorRole, tools: byName, route, targets: ["tools", END, ...names] };
   const plan = planAgent(createGraph, model, { ...compile, maxSteps });
   return new CompiledGraph(
-    { ...attachToolManifest(plan, tools), agent: describeAgent("supervisor", options, tools) },
+    {
+      ...attachToolManifest(plan, tools),
+      agent: describeAgent("supervisor", options, tools),
+      models: createModelAccounting(options, options.llm),
+    },
     compile,
   );
 }

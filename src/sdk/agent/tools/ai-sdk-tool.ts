@@ -12,6 +12,7 @@ import { fromSdkOutput } from "./output/ai-sdk-tool-output.ts";
 import { ResultConversionError } from "./output/to-tool-output.ts";
 import { readPolicies, type Tool, type ToolContext, type ToolDefinition, type ToolPolicies } from "./tool.ts";
 import { ToolCallContext } from "./tool-call-context.ts";
+import { toolContextKey } from "./tool-context-key.ts";
 
 /**
  * The result of the AI SDK's `tool()` or `dynamicTool()`, or a provider's tool. Spread it to add policies, as in
@@ -122,9 +123,11 @@ async function readFinalOutput(result: unknown, input: unknown, context: ToolCon
 
 async function toExecutionOptions(
   { contextSchema }: SdkTool,
-  { toolCallId, signal, idempotencyKey, messages = [], context }: ToolContext,
+  toolContext: ToolContext,
 ): Promise<ToolExecutionOptions<unknown> & Pick<ToolContext, "idempotencyKey" | "idempotencyUuid">> {
+  const { toolCallId, signal, idempotencyKey, messages = [], context } = toolContext;
   return {
+    ...(toolContext instanceof ToolCallContext && { [toolContextKey]: toolContext }),
     toolCallId,
     idempotencyKey,
     idempotencyUuid: toIdempotencyUuid(idempotencyKey),

@@ -1,7 +1,12 @@
 /** Defines and validates the tools that a model can call. */
 import type { JSONSchema7, LanguageModelV4FunctionTool, LanguageModelV4ProviderTool } from "@ai-sdk/provider";
 import type { ChildRunContext } from "../../../engine/graph/nodes/child-runs.ts";
-import type { LogContext, PatchContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
+import type {
+  LogContext,
+  PatchContext,
+  ProgressContext,
+  UsageContext,
+} from "../../../engine/graph/nodes/function-types.ts";
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import {
   isStandardSchema,
@@ -180,7 +185,7 @@ const namePattern = /^[A-Za-z0-9_-]{1,64}$/;
  * ```
  */
 export function tool<Input, Context = ToolContext["context"]>(
-  options: ToolOptions<Input, AgentToolContext<Context> & ProgressContext & PatchContext & LogContext>,
+  options: ToolOptions<Input, AgentToolContext<Context> & ProgressContext & PatchContext & LogContext & UsageContext>,
 ): Tool {
   const { name, description, input, execute } = options;
   checkToolName(name, "name");

@@ -6,10 +6,11 @@
 import type { LanguageModelV4CallOptions } from "@ai-sdk/provider";
 import type { TaskContext } from "../../../engine/calls/task-context.ts";
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
+import type { BudgetAccount } from "../../../engine/policy/budget/budget-account.ts";
+import { costOfTokens, type Price } from "../../../run/model-price.ts";
+import { noSpending, type Spending, sumSpending } from "../../../run/model-usage.ts";
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import { raceAbort } from "../../../util/race-abort.ts";
-import { type BudgetAccount, noSpending, type Spending, sumSpending } from "./budget-account.ts";
-import { costOfTokens, type Price } from "./token-usage.ts";
 
 type Content = Pick<LanguageModelV4CallOptions, "prompt" | "tools" | "responseFormat">;
 

@@ -2,9 +2,9 @@
 import type { LanguageModelV4 } from "@ai-sdk/provider";
 import type { Budget } from "../../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError, invalid, type OptionNames } from "../../../errors.ts";
+import { checkPrice, type Price } from "../../../run/model-price.ts";
 import { checkRegionName } from "../../agent/tools/tool.ts";
 import { checkBudgetOption } from "../../agent/usage/budget.ts";
-import { checkPrice, type Price } from "../../agent/usage/token-usage.ts";
 import type { Fields } from "./fields.ts";
 
 /** A value for the agent's own model, or a function that returns one for each model that a step selects. */

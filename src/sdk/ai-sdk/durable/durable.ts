@@ -7,6 +7,7 @@ import { ephemeral } from "../../../engine/graph/state/specialized-channels.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { fingerprintJson } from "../../agent/fingerprint-json.ts";
 import { createConversationChannel } from "../../agent/messages.ts";
+import { createModelAccounting } from "../../agent/usage/model-accounting.ts";
 import { usageChannel } from "../../agent/usage/token-usage.ts";
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
@@ -100,8 +101,9 @@ export function durable<Source extends AgentShape & { readonly settings: object 
   const tools = createToolManifest([{ name: plan.name, tools: listApprovalModes(settings) }], []);
   // Added after compiling, so that the graph keeps the version to which the waiting runs of release 0.4 are pinned.
   const channels = new Map(plan.channels).set("stepRecords", stepRecords as never);
+  const models = createModelAccounting({ budget, price }, settings.model);
   const graph = new CompiledGraph(
-    { ...plan, channels, tools, input: ["messages", "usage", "call"], agent: describeAgent(settings) },
+    { ...plan, channels, tools, input: ["messages", "usage", "call"], agent: describeAgent(settings), models },
     compile,
   );
   const location = compile.cluster ? "remote" : graph.checkpointer ? "local" : "memory";

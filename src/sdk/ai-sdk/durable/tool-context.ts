@@ -1,15 +1,18 @@
-import type { LogContext, PatchContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
+import type {
+  LogContext,
+  PatchContext,
+  ProgressContext,
+  UsageContext,
+} from "../../../engine/graph/nodes/function-types.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import type { AgentToolContext } from "../../agent/tools/tool.ts";
-
-/** The symbol is registered globally because a tool's module may use another copy of this package. */
-export const toolContextKey: unique symbol = Symbol.for("agentmatic.toolContext");
+import { toolContextKey } from "../../agent/tools/tool-context-key.ts";
 
 /**
  * Returns the run's context for the second argument of an AI SDK tool's `execute`. It has the call's idempotency key, durable
  * tasks and sleeps, signals and child runs.
  *
- * @throws `Unsupported` unless `durable` or `durableCall` runs the tool.
+ * @throws `Unsupported` unless an agent, `durable`, `durableCall` or a turn runs the tool.
  * @example
  * ```ts
  * import { tool } from "ai";
@@ -21,14 +24,14 @@ export const toolContextKey: unique symbol = Symbol.for("agentmatic.toolContext"
  */
 export function toolContext(options: {
   readonly toolCallId: string;
-}): Omit<AgentToolContext, "messages"> & ProgressContext & PatchContext & LogContext {
+}): Omit<AgentToolContext, "messages"> & ProgressContext & PatchContext & LogContext & UsageContext {
   const context = (
     options as
-      | { readonly [toolContextKey]?: AgentToolContext & ProgressContext & PatchContext & LogContext }
+      | { readonly [toolContextKey]?: AgentToolContext & ProgressContext & PatchContext & LogContext & UsageContext }
       | undefined
   )?.[toolContextKey];
   if (context) return context;
   const text =
-    "toolContext: needs the second argument of a tool's execute, in an agent that durable() or durableCall() runs";
+    "toolContext: needs the second argument of a tool's execute, in an Agent, or in an agent that durable(), durableCall() or a turn runs";
   throw new AgentmaticError("Unsupported", text);
 }

@@ -128,8 +128,8 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     getModelCall: unary(async ({ runId, callId }, { runs }) => ({
       callJson: JSON.stringify(await runs.getModelCall({ runId, callId })),
     })),
-    listTasks: unary(async ({ runId, after, limit, waits, latest, search }, { runs }) =>
-      tasksToWire(await runs.listTasks({ runId, after, limit, waits, latest, search })),
+    listTasks: unary(async ({ runId, after, limit, waits, latest, search, omitInternal }, { runs }) =>
+      tasksToWire(await runs.listTasks({ runId, after, limit, waits, latest, search, omitInternal })),
     ),
     getLog: unary(async ({ runId, after, follow }, { signal, runs }) =>
       logToWire(await runs.getLog({ runId, after, follow }, signal)),

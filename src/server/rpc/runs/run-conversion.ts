@@ -67,6 +67,7 @@ export function runToWire(run: RunView): wire.Run {
     replacedBy: run.replacedBy ?? "",
     parentRunId: run.parentRunId ?? "",
     submittedBy: run.submittedBy ?? "",
+    usage: [...(run.usage ?? [])],
     tenant: run.tenant ?? "",
     answer: run.answer && answerToWire(run.answer),
     metadata: run.metadata && objectToWire("metadata", run.metadata),
@@ -112,6 +113,9 @@ export function runFromWire(path: string, message: wire.Run | undefined): RunVie
     ...optionalString("replacedBy", run.replacedBy),
     ...optionalString("parentRunId", run.parentRunId),
     ...optionalString("submittedBy", run.submittedBy),
+    ...(run.usage.length > 0 && {
+      usage: run.usage.map(({ $typeName: _type, $unknown: _unknown, ...usage }) => usage),
+    }),
     ...optionalString("tenant", run.tenant),
     ...(run.answer ? { answer: answerFromWire(run.answer) } : {}),
     history: run.history.map(pastAttemptFromWire),

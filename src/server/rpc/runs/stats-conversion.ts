@@ -9,7 +9,11 @@ import { fieldsOf } from "./timeline-and-graph-conversion.ts";
 export function statsToWire({ workflows, failures, lines, ...stats }: RunStats): wire.GetStatsResponse {
   return create(wire.GetStatsResponseSchema, {
     ...stats,
-    workflows: workflows.map((workflow) => ({ ...workflow, ends: [...workflow.ends] })),
+    workflows: workflows.map((workflow) => ({
+      ...workflow,
+      ends: [...workflow.ends],
+      usage: [...(workflow.usage ?? [])],
+    })),
     failures: [...failures],
     lines: lines.map((line) => ({ ...line, holders: [...line.holders] })),
   });
@@ -18,10 +22,11 @@ export function statsToWire({ workflows, failures, lines, ...stats }: RunStats):
 export function statsFromWire(stats: wire.GetStatsResponse): RunStats {
   return {
     ...fieldsOf(stats),
-    workflows: stats.workflows.map(({ counts, ends, oldestQueued, ...workflow }) => ({
+    workflows: stats.workflows.map(({ counts, ends, oldestQueued, usage, ...workflow }) => ({
       ...fieldsOf(workflow),
       counts: fieldsOf(requireField("workflows.counts", counts)),
       ends: ends.map(fieldsOf),
+      ...(usage.length > 0 && { usage: usage.map(fieldsOf) }),
       ...(oldestQueued && { oldestQueued: fieldsOf(oldestQueued) }),
     })),
     failures: stats.failures.map((group) => ({ ...fieldsOf(group), code: group.code as ErrorCode })),

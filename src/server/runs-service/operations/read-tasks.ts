@@ -2,6 +2,7 @@
 
 import { START } from "../../../engine/graph/execution-plan.ts";
 import { invalid } from "../../../errors.ts";
+import { isInternalTask } from "../../../run/api/run-labels.ts";
 import {
   type ListTasksRequest,
   maxTasksPerPage,
@@ -59,10 +60,11 @@ const maxValueChars = 16_384;
 
 /** The caller must have checked the residency rules of the run and its thread. */
 export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: ListTasksRequest): Promise<TasksPage> {
-  const { after, limit = defaultLimit, waits = false, latest = false, search } = request;
+  const { after, limit = defaultLimit, waits = false, latest = false, search, omitInternal = false } = request;
   checkCount("limit", limit, 1, maxTasksPerPage);
   checkBoolean("waits", waits);
   checkBoolean("latest", latest);
+  checkBoolean("omitInternal", omitInternal);
   if (search !== undefined && typeof search !== "string") throw invalid("search", "must be a string");
   const cursor = after ? parseCursor(after) : undefined;
   const start = await findStart(saver, snapshot.run);
@@ -86,6 +88,7 @@ export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: Li
     const isEarlierRound =
       snapshot.run.state.status !== "succeeded" && commit.checkpoint.checkpointId !== head.checkpointId;
     if (isEarlierRound) tasks = tasks.map(({ from: _from, ...task }) => task);
+    if (omitInternal) tasks = tasks.filter((task) => task.status !== "succeeded" || !isInternalTask(task));
     if (search) return tasks.filter((task) => matches(task, search));
     return waits
       ? interleave(tasks, await collectWaits(saver, commit, { ...snapshot, headId: head.checkpointId }))

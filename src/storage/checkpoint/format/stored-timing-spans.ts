@@ -58,6 +58,8 @@ export interface AttemptUsage {
   readonly inputTokens: number;
   readonly outputTokens: number;
   readonly cost: number;
+  /** The same by model, from `encodeModelUsage`. Absent before release 0.9. */
+  readonly models?: string;
 }
 
 /** A pending write that accompanies the results of model calls, whose spans a crash or hand-off would lose. */

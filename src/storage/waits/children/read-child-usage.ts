@@ -1,5 +1,7 @@
 /** Finds out what a finished child and its descendants have spent on models. */
 
+import { decodeModelUsage, sumSpending } from "../../../run/model-usage.ts";
+import { noteOf } from "../../../run/run-record.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import { decodeChannelValues } from "../../checkpoint/format/decode-channel-values.ts";
@@ -26,7 +28,15 @@ export async function readChildUsage(
   const parts = own ? [own] : isAccounted ? await readNestedAgents(saver, childId) : [];
   const { state } = await ChildLog.read(saver, { threadId: childId, runId: childId }, ports);
   for (const usage of state.uncountedUsage) parts.push(usage);
-  return parts.length > 0 ? parts.reduce((sum, part) => addChildUsage(sum, part)) : undefined;
+  const ofAgents = parts.length > 0 ? parts.reduce((sum, part) => addChildUsage(sum, part)) : undefined;
+  // The record also has the calls that are in no agent's state, but only if a worker has executed the child.
+  const run = isAccounted ? await saver.getRun(end.runId, { omitInput: true }) : undefined;
+  const recorded = run && sumSpending([...decodeModelUsage(noteOf(run.state).modelUsage), state.usage]);
+  return tokensOf(recorded) > tokensOf(ofAgents) ? recorded : ofAgents;
+}
+
+function tokensOf(usage: ChildUsage | undefined): number {
+  return usage ? usage.inputTokens + usage.outputTokens : 0;
 }
 
 /** Only the outermost agents count, because their usage includes that of the agents which they called. */

@@ -147,9 +147,9 @@ test("every member of ctx is in a table above, or is listed here with its reason
   const describesRunOrNode = `input runId threadId tenant user correlationId graph node ns checkpointId step attempt epoch config context configurable
     budget deadlineMs scheduledAt residency previous ports streamsMessages checkRegion`;
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
-    cancelChild submit cancelRuns`;
+    cancelChild submit cancelRuns recordUsage`;
   const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions resumed chainLimits host outer isOver
-    isCutOff runFunction part partRetries useContextOf streamPaced repeatTask findTaskResult runAtMostOnce`;
+    isCutOff runFunction part partRetries useContextOf streamPaced repeatTask findTaskResult runAtMostOnce runBudget`;
   const known = [describesRunOrNode, makesCall, isInternal].flatMap((names) => names.split(/\s+/));
   const tested = Object.keys({ ...members, ...nodeMembers });
   const all = Object.getOwnPropertyNames(TaskContext.prototype);

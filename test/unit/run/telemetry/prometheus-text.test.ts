@@ -9,5 +9,6 @@ test("renders every metric and label with a name that Prometheus accepts", () =>
   const text = metrics.render();
   const isValid = (line: string) => /^(# (HELP|TYPE) \w+ .+|\w+(\{(\w+="[^"]*",?)+\})? \d+)?$/.test(line);
   expect(text.split("\n").filter((line) => !isValid(line))).toEqual([]);
-  expect(text).toMatch(/^gen_ai_client_token_usage_sum\{.*gen_ai_request_model="4\.1".*\} 5$/m);
+  expect(text).toMatch(/^gen_ai_client_inference_operation_input_tokens_sum\{.*gen_ai_request_model="4\.1".*\} 5$/m);
+  expect(text).toMatch(/^gen_ai_client_inference_usage_input_tokens_total\{.*\} 5$/m);
 });

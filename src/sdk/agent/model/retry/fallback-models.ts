@@ -3,6 +3,7 @@
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import type { TimeoutPolicy } from "../../../../engine/policy/timeout.ts";
 import { checkNames, invalid, type OptionNames } from "../../../../errors.ts";
+import { checkPrice, type Price } from "../../../../run/model-price.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
 import {
   findClientRegion,
@@ -11,7 +12,6 @@ import {
 } from "../../../../run/residency/outbound/client-endpoint.ts";
 import { allowsRegion } from "../../../../run/residency/rule.ts";
 import { checkRegionName } from "../../tools/tool.ts";
-import { checkPrice, type Price } from "../../usage/token-usage.ts";
 import type { ModelRequest } from "../adapt-request.ts";
 import { checkModel, type LanguageModel } from "../ai-sdk-version-adapter.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "../call-settings.ts";

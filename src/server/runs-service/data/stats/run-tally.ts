@@ -2,8 +2,9 @@
 
 import type { FailureGroup, WorkflowStats } from "../../../../run/api/run-stats-api.ts";
 import { errorGroupOf, failureMessageOf } from "../../../../run/errors/error-group.ts";
+import { decodeModelUsage, sumByModel } from "../../../../run/model-usage.ts";
 import { queuedSinceMs } from "../../../../run/run-places.ts";
-import { endTimeOf, isEnding, type RunRecord } from "../../../../run/run-record.ts";
+import { endTimeOf, isEnding, noteOf, type RunRecord } from "../../../../run/run-record.ts";
 import { isHeld } from "../../../../run/store/in-line.ts";
 import { compareCodePoints } from "../../../../storage/checkpoint/code-point-order.ts";
 import type { CountPeriod, RunGroup } from "../../../../storage/checkpoint/search-index-interface.ts";
@@ -39,6 +40,7 @@ export class RunTally {
       count: 1,
       interval: Math.floor((endTimeOf(run) - this.#period.sinceMs) / this.#period.intervalMs),
       durationsMs: durationMs === undefined ? [] : [durationMs],
+      modelUsage: noteOf(state).modelUsage,
       oldest: state.status === "queued" && !isHeld(state) ? { id: spec.runId, sinceMs: queuedSinceMs(run) } : undefined,
     });
   }
@@ -95,9 +97,12 @@ function summarize(groups: readonly RunGroup[], period: CountPeriod, nowMs: numb
   const durationsMs = Float64Array.from(timed.flatMap((group) => group.durationsMs)).sort();
   // This is the nearest-rank method, so the result is the duration of a run.
   const percentile = (percent: number) => durationsMs[Math.ceil((percent * durationsMs.length) / 100) - 1];
+  const ended = groups.filter(({ status }) => isEnding(status));
+  const usage = sumByModel(ended.flatMap(({ modelUsage }) => decodeModelUsage(modelUsage)));
   return {
     counts,
     ends,
+    ...(usage.length > 0 && { usage }),
     ...(durationsMs.length > 0 && { medianMs: percentile(50), p95Ms: percentile(95) }),
     ...(oldest && { oldestQueued: { runId: oldest.id, sinceMs: oldest.sinceMs } }),
   };

@@ -1,17 +1,8 @@
 import { expect, test } from "vitest";
-import {
-  checkBudget,
-  checkBudgetOption,
-  checkUsageReported,
-  effectiveBudget,
-} from "../../../../../src/sdk/agent/usage/budget.ts";
-import {
-  addUsage,
-  checkPrice,
-  noUsage,
-  usageOfCall,
-  usageSince,
-} from "../../../../../src/sdk/agent/usage/token-usage.ts";
+import { checkBudget, effectiveBudget } from "../../../../../src/engine/policy/budget/check-budget.ts";
+import { checkPrice } from "../../../../../src/run/model-price.ts";
+import { checkBudgetOption, checkUsageReported } from "../../../../../src/sdk/agent/usage/budget.ts";
+import { addUsage, noUsage, usageOfCall, usageSince } from "../../../../../src/sdk/agent/usage/token-usage.ts";
 import { errorWith, invalidField } from "../../../../support/error-matchers.ts";
 
 const providerUsage = (input: number | undefined, output: number | undefined, cached?: number) => ({

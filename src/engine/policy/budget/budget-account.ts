@@ -1,21 +1,18 @@
 /** A budget that concurrent model requests share, with what they have spent since it was opened. */
-import type { Budget } from "../../../engine/graph/nodes/node-context.ts";
-import { checkBudget, remainingBudget } from "./budget.ts";
-import { minPromptCost, type Price, type UsageCounts } from "./token-usage.ts";
-
-export type Spending = Omit<UsageCounts, "runId">;
-
-export const noSpending: Spending = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
+import { minPromptCost, type Price } from "../../../run/model-price.ts";
+import { noSpending, type Spending, sumSpending } from "../../../run/model-usage.ts";
+import type { BudgetLimits } from "../../../run/request/chain-limits.ts";
+import { checkBudget, remainingBudget } from "./check-budget.ts";
 
 export class BudgetAccount {
   /** The usage that counts towards the limits without passing through this account. */
   otherUsage: Spending;
-  readonly #limits: Budget;
+  readonly #limits: BudgetLimits;
   /** The option that errors name. */
   readonly #field: string;
   #spent: Spending = noSpending;
 
-  constructor(limits: Budget, otherUsage: Spending = noSpending, field = "budget") {
+  constructor(limits: BudgetLimits, otherUsage: Spending = noSpending, field = "budget") {
     this.#limits = limits;
     this.otherUsage = otherUsage;
     this.#field = field;
@@ -24,6 +21,12 @@ export class BudgetAccount {
   /** Throws `BudgetExceeded` if a new request would exceed a limit. */
   check(price: Price | undefined, lastInputTokens: number): void {
     checkBudget(this.#limits, { ...sumSpending([this.otherUsage, this.#spent]), lastInputTokens }, price, this.#field);
+  }
+
+  /** Like `check`, after a call. The limits may have been reached, but not exceeded. */
+  checkSpent(price: Price | undefined): void {
+    const { tokens, cost } = remainingBudget([this.#limits, sumSpending([this.otherUsage, this.#spent])]);
+    if (tokens < 0 || cost < 0 || (!price && Number.isFinite(cost))) this.check(price, 0);
   }
 
   /** Whether `check` would pass after `reserved` had been spent too. */
@@ -39,9 +42,4 @@ export class BudgetAccount {
   add(response: Spending): void {
     this.#spent = sumSpending([this.#spent, response]);
   }
-}
-
-export function sumSpending(parts: readonly Spending[]): Spending {
-  const sum = (field: keyof Spending) => parts.reduce((total, part) => total + part[field], 0);
-  return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }
