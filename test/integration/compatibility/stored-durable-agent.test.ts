@@ -6,6 +6,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Command } from "../../../src/mod.ts";
 import { buildAgent } from "../../fixtures/durable-agent/agent.ts";
+import { buildLongAgent, longCall, page } from "../../fixtures/durable-agent/long-agent.ts";
 import { buildWaitingAgent, waitingCall } from "../../fixtures/durable-agent/waiting-agent.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
@@ -51,4 +52,15 @@ test("a call that release 0.5 left waiting continues for its own user", async ()
   const { text, steps } = await agent.generate(waitingCall);
   expect([text, steps[0]!.toolResults[1]!.output]).toEqual(["It has shipped.", "page ".repeat(1_000)]);
   expect([model.requests.length, onRead.mock.calls.length]).toEqual([1, 0]);
+});
+
+test("a long call continues with the stored parts of its result, and repeats no work of prepareStep", async () => {
+  const onWork = vi.fn();
+  const { agent, model } = buildLongAgent(await openFixture("long-0.9"), onWork);
+  await agent.graph.signal("r", "read", "yes");
+  await agent.graph.invoke(null, { threadId: "r" });
+  const { steps } = await agent.generate(longCall);
+  expect(steps.map((step) => step.model.modelId)).toEqual(["mock", "cheap", "cheap", "cheap"]);
+  expect(steps.map((step) => step.toolResults[0]?.output === page)).toEqual([true, true, false, false]);
+  expect([model.requests.length, onWork.mock.calls]).toEqual([1, [["step 3"]]]);
 });

@@ -27,6 +27,7 @@ export interface CatchUpOptions {
 
 /** Read attempts before subscribers get an error about the missing events. */
 const maxAttempts = 6;
+const missedReason = "events-missed";
 const retryBackoff: BackoffPolicy = { initialMs: 50, maxMs: 800 };
 const maxReconnectWaitMs = 1_000;
 
@@ -92,14 +93,16 @@ async function readStore(tracked: TrackedRun, hasEnded: boolean, options: CatchU
       await reconcileUnconfirmedCommits(tracked, hasEnded, saver);
       return { earlierAttempts, committed: canReplay ? await readMissedCommits(tracked, saver) : [] };
     } catch (thrown) {
-      const { code } = AgentmaticError.from(thrown);
+      const { code, details } = AgentmaticError.from(thrown);
       ports.logger.log("warn", "Failed to read missed events from the store", { ...logNames(record.spec), code });
-      if (tries < maxAttempts && !sleeper.closed) {
+      if (tries < maxAttempts && !sleeper.closed && details.reason !== missedReason) {
         await sleeper.sleep(exponentialDelayMs(retryBackoff, tries - 1));
         continue;
       }
       const text = `Missed events of run ${runId} could not be read from the store. The run continues; join it again.`;
-      events.failSubscribers(new AgentmaticError("Unavailable", text, { cause: thrown }));
+      events.failSubscribers(
+        new AgentmaticError("Unavailable", text, { cause: thrown, details: { reason: missedReason } }),
+      );
       return {};
     }
   }
@@ -135,7 +138,7 @@ async function readMissedCommits({ events, record, settings }: TrackedRun, saver
     bytes += eventBytes(event);
     if (bytes > maxUnreadBytes) {
       const text = `Cannot replay the run's events: over ${maxUnreadBytes} bytes were missed. Read the current state with getState().`;
-      throw new AgentmaticError("ResourceExhausted", text);
+      throw new AgentmaticError("ResourceExhausted", text, { details: { reason: missedReason } });
     }
   }
   return missed;

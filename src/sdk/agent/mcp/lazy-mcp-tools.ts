@@ -12,7 +12,7 @@ import type { McpClient, McpToolsOptions } from "./mcp-tools.ts";
  * The list is a snapshot. If the server's tools change, call this again and rebuild the agent.
  *
  * @throws `InvalidArgument` if an option is invalid or two tool names collide.
- * @throws `Unsupported` if a selected tool requires MCP task execution.
+ * @throws `Unsupported` if `filter` names a tool that only works as an MCP task. Other such tools are left out with a warning.
  * @throws `ResourceExhausted` if more than 1,000 tools pass the filter, or the list exceeds 100 pages.
  * @example
  * ```ts

@@ -8,6 +8,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../..
 import { checkOneOf, isObject } from "../../../run/request/field-validators.ts";
 import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { findClientRegion, isTransferClient } from "../../../run/residency/outbound/client-endpoint.ts";
+import type { WithdrawableTool } from "../model-turn/offer-tools.ts";
 import { isSessionLostError } from "../tools/session-lost-error.ts";
 import {
   policyNames,
@@ -19,6 +20,7 @@ import {
 } from "../tools/tool.ts";
 import { McpConnection } from "./mcp-connection.ts";
 import { convertMcpResult } from "./mcp-result.ts";
+import { TaskOnlyDetector, warnAboutTaskOnlyTool } from "./task-only-tools.ts";
 
 /** A tool definition from the server's `tools/list` response. */
 export interface McpTool {
@@ -136,7 +138,7 @@ export async function mcpTools(
     named.set(name, mcpTool);
   }
   const needsApproval = typeof approval === "function" ? approval : undefined;
-  return [...named].map(([name, mcpTool]) => ({
+  const toTool = (name: string, mcpTool: McpTool, detector: TaskOnlyDetector): WithdrawableTool => ({
     ...(!isTransferClient(client) && { region: findClientRegion(client) ?? "" }),
     ...policies,
     ...(needsApproval
@@ -146,18 +148,20 @@ export async function mcpTools(
     description: mcpTool.description || mcpTool.title || mcpTool.annotations?.title || mcpTool.name,
     jsonSchema: mcpTool.inputSchema as JsonSchema,
     read: readInput,
+    isWithdrawn: () => detector.isTaskOnly,
     execute: async (input: Record<string, unknown>, context: ToolContext) =>
       convertMcpResult(
         mcpTool.name,
         await connection
           .request((current) =>
-            inDeclaredRegion(options.region, () => callMcpTool(current, mcpTool.name, input, context)),
+            inDeclaredRegion(options.region, () => detector.watch(callMcpTool(current, mcpTool.name, input, context))),
           )
           .catch((thrown) => {
             throw options.onSessionLost === "report" && isSessionLostError(thrown) ? thrown.cause : thrown;
           }),
       ),
-  }));
+  });
+  return [...named].map(([name, mcpTool]) => toTool(name, mcpTool, new TaskOnlyDetector(mcpTool.name)));
 }
 
 function checkClient(client: McpClient): McpClient {
@@ -219,10 +223,13 @@ function filterTools(tools: readonly McpTool[], filter: McpToolsOptions["filter"
   });
   if (all.length > maxTools)
     throw listingLimitError(`over ${maxTools} tools; select fewer with filter`, "listing-too-long");
-  const task = all.find(({ execution }) => execution?.taskSupport === "required");
-  if (!task) return all;
-  const text = `tool "${task.name}" requires MCP task execution, which is not supported; exclude it with filter`;
-  throw new AgentmaticError("Unsupported", text);
+  return all.filter(({ name, execution }) => {
+    if (execution?.taskSupport !== "required") return true;
+    const text = `filter: tool "${name}" only works as an MCP task, which is not supported; remove it from the list`;
+    if (wanted.has(name)) throw new AgentmaticError("Unsupported", text, { details: { field: "filter" } });
+    warnAboutTaskOnlyTool(name);
+    return false;
+  });
 }
 
 /** MCP allows longer names and more characters than model providers accept. */

@@ -5,6 +5,11 @@ import { invalid } from "../../../errors.ts";
 import type { CallSettings } from "../model/call-settings.ts";
 import { type Tool, type ToolDefinition, unknownToolError } from "../tools/tool.ts";
 
+export interface WithdrawableTool extends Tool {
+  /** Whether the tool has turned out not to work, so that models are no longer offered it. */
+  readonly isWithdrawn?: () => boolean;
+}
+
 /** Applies `activeTools`. Throws `InvalidArgument` if it or `toolChoice` names a tool that is not available. */
 export function selectTools(tools: readonly Tool[], { activeTools, toolChoice }: CallSettings = {}): readonly Tool[] {
   for (const name of activeTools ?? []) requireTool(tools, name, "activeTools");
@@ -15,13 +20,15 @@ export function selectTools(tools: readonly Tool[], { activeTools, toolChoice }:
 
 /** Builds a request's tool options. Throws `ResidencyViolation` if the run may not use a provider-executed tool. */
 export async function offerTools(
-  tools: readonly Tool[],
+  tools: readonly WithdrawableTool[],
   { toolChoice = "auto" }: CallSettings,
   context: NodeContext,
 ): Promise<Pick<LanguageModelV4CallOptions, "tools" | "toolChoice">> {
-  if (tools.length === 0) return {};
+  const chosen = typeof toolChoice === "object" ? toolChoice.toolName : undefined;
+  const offered = tools.filter(({ name, isWithdrawn }) => name === chosen || !isWithdrawn?.());
+  if (offered.length === 0) return {};
   const definitions: ToolDefinition[] = [];
-  for (const { name, description, jsonSchema, define } of tools) {
+  for (const { name, description, jsonSchema, define } of offered) {
     definitions.push(
       define
         ? { ...(await define(context)), name }

@@ -3,6 +3,7 @@
 import type { Channel, StateOf } from "../../../engine/graph/state/channels.ts";
 import type { AgentChannels } from "../../agent/react-agent.ts";
 import type { Fields } from "./fields.ts";
+import type { RecordedPart, ResultProgress } from "./result-parts.ts";
 
 /** The stored parameters of a `generate` or `stream` call. */
 export interface CallRequest {
@@ -35,7 +36,7 @@ export interface HistoryShape {
 }
 
 /** What one superstep adds to a call. With all of them, any process can bring the SDK's loop to the same point. */
-export interface StepRecord {
+export interface StepRecord extends RecordedPart {
   /** Only the first record has it. */
   readonly request?: CallRequest;
   /** The outcomes by key, after `shareRepeats`. */
@@ -52,6 +53,8 @@ export interface CallProgress {
   /** How many of the call's response messages the thread has. */
   readonly responseLength: number;
   readonly nextStep: number;
+  /** Absent before release 0.9. */
+  readonly result?: ResultProgress;
   /** Release 0.4 wrote these two at every step, and no `stepRecords`. */
   readonly request?: CallRequest;
   readonly outcomes?: Fields;
@@ -72,10 +75,10 @@ export interface OpenCall {
 export type DurableChannels = Omit<AgentChannels, "output"> & {
   readonly call: Channel<CallRequest | undefined>;
   readonly progress: Channel<CallProgress | null | undefined>;
-  /** A list, so that a checkpoint stores only its new record. It is valid only while `progress` is set. */
+  /** A list, so that a checkpoint stores only its new record. It is valid only with `progress`, or with a `result` in parts. */
   readonly stepRecords: Channel<readonly StepRecord[] | undefined, readonly StepRecord[]>;
   readonly openCalls: Channel<readonly OpenCall[] | undefined>;
-  /** The `CallResult` in stored form. */
+  /** The `CallResult` in stored form. See `result-parts.ts`. */
   readonly result: Channel<unknown>;
 };
 

@@ -35,7 +35,9 @@ export type CallEvent =
   | { readonly type: "callback"; readonly name: string; readonly event: unknown; readonly key: string }
   /** The execution ends the call without a stored result, after sending the callback events with these keys. */
   | { readonly type: "failed"; readonly callbackKeys: readonly string[] }
-  /** `error` is what the SDK's call, or the promises of its stream, rejected with. */
+  /** The SDK's own objects, for a caller in this process. They count only once the run has stored its result. */
+  | { readonly type: "result"; readonly result: CallResult }
+  /** The call has failed. `error` is what the SDK's call, or the promises of its stream, rejected with. */
   | { readonly type: "end"; readonly result?: CallResult; readonly error?: unknown; readonly isStreamBroken?: boolean };
 
 /** The callbacks that the SDK takes for one call of an agent. A replay reproduces their events, unlike those of `onChunk` or `onError`. */

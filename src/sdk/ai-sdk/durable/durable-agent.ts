@@ -2,6 +2,7 @@
  * The types of a durable agent, which are derived from the agent that it wraps. No public type may import "ai": the package is
  * optional, and its declarations do not compile under `exactOptionalPropertyTypes` without `skipLibCheck`.
  */
+import type { CallIdOptions } from "../../../engine/graph/nodes/node-context.ts";
 import type { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import type { InvokeConfig } from "../../state-graph/config/invoke-config.ts";
 import type { DurableChannels } from "./agent-state.ts";
@@ -62,10 +63,12 @@ export interface DurableAgent<Source extends AgentShape = AgentShape<Fields, Fie
   readonly name: string;
   /** The underlying graph. Use it to read a thread's state, send signals and answer interrupts. */
   readonly graph: CompiledGraph<DurableChannels>;
-  /** Appends the prompt to the thread, and runs the agent until it ends or needs an approval. */
+  /** Appends the prompt to the thread, and runs the agent until it ends or needs an approval. `id` identifies a call inside another run. */
   generate(
-    options: Parameters<Source["generate"]>[0] & DurableRunOptions,
+    options: Parameters<Source["generate"]>[0] & DurableRunOptions & CallIdOptions,
   ): Promise<Awaited<ReturnType<Source["generate"]>>>;
   /** Like `generate`, but streams. The run continues whether or not the stream is read. */
-  stream(options: Parameters<Source["stream"]>[0] & DurableRunOptions): Promise<Awaited<ReturnType<Source["stream"]>>>;
+  stream(
+    options: Parameters<Source["stream"]>[0] & DurableRunOptions & CallIdOptions,
+  ): Promise<Awaited<ReturnType<Source["stream"]>>>;
 }

@@ -32,6 +32,12 @@ export function shareRepeats(stored: unknown, minSavedChars: number): unknown {
   return savedChars < minSavedChars ? stored : { [instanceTag]: "shared", table, root };
 }
 
+/** Returns the approximate length of a result of `toStored`. */
+export function countChars(stored: unknown): number {
+  const measure = (given: unknown): Packed => packChildren(given, measure);
+  return measure(stored).chars;
+}
+
 export function expandRepeats(shared: unknown): unknown {
   if (!isPlainObject(shared) || shared[instanceTag] !== "shared") return shared;
   const expand = (value: unknown): unknown => {

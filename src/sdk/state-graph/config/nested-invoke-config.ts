@@ -3,13 +3,14 @@
 import type { TaskContext } from "../../../engine/calls/task-context.ts";
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import {
+  type CallIdOptions,
   currentContextOrNone,
   type Nestable,
   type NodeContext,
   originalContext,
   type SubgraphCallSettings,
 } from "../../../engine/graph/nodes/node-context.ts";
-import { AgentmaticError } from "../../../errors.ts";
+import { AgentmaticError, invalid } from "../../../errors.ts";
 import { ownerFields } from "../../../run/owner.ts";
 import { checkCount, checkObject, checkSignal } from "../../../run/request/field-validators.ts";
 import { checkSettings } from "../../../run/request/run-settings.ts";
@@ -33,6 +34,17 @@ export function findParentContext(
   const parent = currentContextOrNone() as TaskContext | undefined;
   // A new call after the node has returned, for example from a timer, starts an independent run.
   return parent?.isOver && !parent.isCutOff ? undefined : parent;
+}
+
+/** Separates the `id` of a nested call from the options of a run. */
+export function splitCallId<Config extends object>(given: Config): CallIdOptions & { readonly config: Config } {
+  if (!Object.hasOwn(given ?? {}, "id")) return { config: given };
+  const { id, ...config } = given as Config & CallIdOptions;
+  return { id, config: config as Config };
+}
+
+export function independentRunIdError(): AgentmaticError {
+  return invalid("id", "identifies a call that is part of its caller's run, but this call starts its own. Use runId");
 }
 
 /** Gives an independent run the residency rule and owner of the run whose `ctx` was spread into `config`, also behind a shared queue. */

@@ -50,10 +50,7 @@ const skipsFinished =
 
 describeSituations({
   "a finished prepareStep with providerOptions does not run again": skipsFinished(withOptions),
-  "nor does one of a stream": {
-    except: { turn: "its reader on the server loses the answer at a crash" },
-    check: skipsFinished(withOptions, "Summary", { streams: true }),
-  },
+  "nor does one of a stream": skipsFinished(withOptions, "Summary", { streams: true }),
   "nor does one with another model": skipsFinished(withModel),
   "nor does one with large messages": skipsFinished(() => ({}), "long ".repeat(50_000)),
 

@@ -27,7 +27,7 @@ export interface AgentSpec {
   readonly settings?: Wire;
   /** What `durable`, `durableTurn`, `durableCall` and the builder take under the same name, such as `budget` and `price`. */
   readonly options?: Wire;
-  /** Whether the caller streams. A turn then answers with a UI message stream, and `approve` does not work for it. */
+  /** Whether the caller streams. A turn then answers with a UI message stream, whose requests `approve` cannot answer. */
   readonly streams?: boolean;
 }
 
@@ -37,12 +37,12 @@ type Check = (agent: TestAgent) => Promise<void>;
 export type Situation = Check | { readonly except: Partial<Record<Way, string>>; readonly check: Check };
 
 export function describeSituations(situations: Readonly<Record<string, Situation>>): void {
-  describe.each(ways)("%s", (way) => {
-    for (const [name, situation] of Object.entries(situations)) {
-      const { except = {}, check } = typeof situation === "function" ? { check: situation } : situation;
-      if (!(way in except)) test(name, () => check(new TestAgent(way)));
-    }
-  });
+  for (const [name, situation] of Object.entries(situations)) {
+    const { except = {}, check } = typeof situation === "function" ? { check: situation } : situation;
+    describe(name, () => {
+      test.each(ways.filter((way) => !(way in except)))("%s", (way) => check(new TestAgent(way)));
+    });
+  }
 }
 
 const maxModelCalls = 1_000;
@@ -107,6 +107,12 @@ export class TestAgent {
     return this.#send({ role: "user", content: prompt }, runOptions);
   }
 
+  /** Sends the conversation's only message again with its `runId`, as a caller does that has lost the answer. */
+  repeat(prompt = "Go."): Promise<string> {
+    this.#messages.length = this.#runCount = 0;
+    return this.ask(prompt);
+  }
+
   /** Approves every open request. */
   async approve(): Promise<string> {
     const { threadId } = this;
@@ -159,7 +165,9 @@ const definitions: Record<Way, (spec: AgentSpec) => object> = {
       const settings = { id: "answer", ...toSdkSettings(spec), messages };
       if (!spec.streams) return await readAnswer(await turn.generateText(settings));
       const { stream } = turn.streamText(settings);
-      return ai.createUIMessageStreamResponse({ stream: turn.toUIMessageStream({ stream, onEnd() {} }) });
+      // After an approval, `onEnd` would need the UI message that the response continues.
+      const saving = messages.at(-1).role === "user" && { onEnd() {} };
+      return ai.createUIMessageStreamResponse({ stream: turn.toUIMessageStream({ stream, ...saving }) });
     }),
   durableCall: (spec) =>
     workflow(name, (messages: Wire, context) =>

@@ -99,7 +99,11 @@ test("concurrent calls of one agent after plain I/O are refused with a remedy th
   const bare = workflow({ name: "research", checkpointer: new MemorySaver() }, (topics: string[]) =>
     Promise.all(topics.map(async (topic) => await ask(await setImmediate(topic)))),
   );
-  await expect(bare.invoke(["a", "b"], config)).rejects.toEqual(refusedWith("replay-needs-id", "inside a task"));
+  await expect(bare.invoke(["a", "b"], config)).rejects.toEqual(refusedWith("replay-needs-id", "invoke and generate"));
+  const withIds = workflow({ name: "research", checkpointer: new MemorySaver() }, (topics: string[]) =>
+    Promise.all(topics.map(async (id) => (await agent.invoke(await setImmediate(id), { id })).text)),
+  );
+  expect(await withIds.invoke(["a", "b"], config)).toEqual(["Found.", "Found."]);
   const inTasks = workflow("research", (topics: string[], ctx) =>
     Promise.all(topics.map((id) => ctx.task({ name: "ask", id }, ask, id))),
   );

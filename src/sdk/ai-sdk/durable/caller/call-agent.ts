@@ -6,13 +6,14 @@ import { systemPorts } from "../../../../ports.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
 import { encodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts";
 import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
+import { independentRunIdError } from "../../../state-graph/config/nested-invoke-config.ts";
 import type { CallRequest } from "../agent-state.ts";
 import { type CallEvent, type CallResult, callCallbacks, callEventType, localCallers } from "../call-protocol.ts";
 import { checkSettings, unsupportedSetting } from "../check-settings.ts";
 import type { Fields } from "../fields.ts";
 import { type AiSdk, loadAiSdk } from "../load-ai-sdk.ts";
 import { isCallbackName } from "../recording/wrap-callbacks.ts";
-import { expandRepeats } from "../shared-values.ts";
+import { joinResult, lacksResultParts, type RecordedPart } from "../result-parts.ts";
 import { fromStored, toStored } from "../stored-values.ts";
 import { CallFollower } from "./call-follower.ts";
 import type { CallTarget } from "./call-target.ts";
@@ -26,8 +27,15 @@ export async function callAgent(target: CallTarget, mode: CallRequest["mode"], g
   const call = { mode, parameters, callbacks: Object.keys(functions), config };
   const context = currentContextOrNone();
   if (context && mode !== "generate") streamingContexts.add(context);
+  if (target.location === "memory") {
+    const submission = toUnstoredSubmission(call);
+    // A subgraph starts at once, because a replay identifies it by the order of its caller's calls.
+    const started = submission.input.call.caller ? undefined : target.graph.invoke(submission.input as never, config);
+    started?.catch(() => undefined);
+    return await runCall(target, submission, functions, await loadAiSdk(), started);
+  }
+  if ("id" in config) throw independentRunIdError();
   const sdk = await loadAiSdk();
-  if (target.location === "memory") return await runCall(target, toUnstoredSubmission(call), functions, sdk);
   if (target.location === "remote" && functions.experimental_transform)
     throw unsupportedSetting(
       "experimental_transform",
@@ -43,6 +51,7 @@ async function runCall(
   { input, config }: Submission,
   functions: Fields,
   sdk: AiSdk,
+  started?: Promise<unknown>,
 ): Promise<unknown> {
   const internals = await probeSdk(sdk);
   const { settings } = target;
@@ -53,7 +62,7 @@ async function runCall(
   const run =
     target.location === "remote"
       ? followRemoteRun(target, input, config, follower, sdk)
-      : target.graph.invoke(input as never, config);
+      : (started ?? target.graph.invoke(input as never, config));
   const result = run
     .then((state) => follower.succeed(() => adaptToSteering(readResult(state as Fields, sdk), mode, config)))
     .catch((thrown: unknown) => follower.fail(unwrapConflict(thrown), config.signal))
@@ -111,18 +120,36 @@ function unwrapConflict(thrown: unknown): unknown {
   return new AgentmaticError("Conflict", cause.message, { details: { field: "messages" }, cause });
 }
 
-async function followRemoteRun(
+/** A call that repeats its `runId` gets no updates from before the run's last pause, and none at all if they are too large. */
+async function followRemoteRun(...args: Parameters<typeof readRemoteUpdates>): Promise<Fields> {
+  const [{ graph }, input, config] = args;
+  if (config.runId === undefined) return await readRemoteUpdates(...args);
+  try {
+    const state = await readRemoteUpdates(...args);
+    if (!lacksResultParts(state.result, state.stepRecords as RecordedPart[])) return state;
+  } catch (thrown) {
+    if (!AgentmaticError.is(thrown, "Unavailable") || thrown.details.reason !== "events-missed") throw thrown;
+  }
+  return (await graph.invoke(input as never, config)) as Fields;
+}
+
+async function readRemoteUpdates(
   { graph }: CallTarget,
   input: { readonly call: CallRequest },
   config: InvokeConfig,
   follower: CallFollower,
   sdk: AiSdk,
 ): Promise<Fields> {
-  const state = {};
+  const state: Record<string, unknown> = {};
+  const parts: RecordedPart[] = [];
   for await (const chunk of graph.stream(input as never, { ...config, streamMode: ["custom", "updates"] })) {
     const [kind, data] = chunk as [string, unknown];
-    if (kind === "updates" && isObject(data)) Object.assign(state, data.agent ?? data);
-    else if (
+    if (kind === "updates" && isObject(data)) {
+      const update = (data.agent ?? data) as Fields;
+      const records = (Array.isArray(update.stepRecords) ? update.stepRecords : []) as RecordedPart[];
+      parts.push(...records.filter(({ partNumber }) => partNumber !== undefined));
+      Object.assign(state, update);
+    } else if (
       kind === "custom" &&
       isObject(data) &&
       data.type === callEventType &&
@@ -130,7 +157,7 @@ async function followRemoteRun(
     )
       follower.receive(fromStored(data.event, sdk) as CallEvent);
   }
-  return state;
+  return { ...state, stepRecords: parts };
 }
 
 /** The result may be that of the call that has taken this one's message, with other callbacks and another mode. */
@@ -139,8 +166,8 @@ function adaptToSteering(result: CallResult, mode: CallRequest["mode"], { whenBu
   return { ...result, callbackKeys: [], initialParts: mode === "stream" ? [{ type: "start" }] : [] };
 }
 
-function readResult({ result }: Fields, sdk: AiSdk): CallResult {
-  if (result) return fromStored(expandRepeats(result), sdk) as CallResult;
+function readResult({ result, stepRecords }: Fields, sdk: AiSdk): CallResult {
+  if (result) return fromStored(joinResult(result, stepRecords as RecordedPart[] | undefined), sdk) as CallResult;
   const text =
     "A tool has paused the run with an interrupt, which the AI SDK's result cannot describe. Answer it with agent.graph.invoke(new Command({ resume }), { threadId }).";
   throw new AgentmaticError("FailedPrecondition", text, {

@@ -22,6 +22,7 @@ export class CallFollower implements LocalCaller {
   /** Undefined after a gap, until another execution starts. */
   #nextIndex: number | undefined;
   #end: End | undefined;
+  #uncommittedResult: CallResult | undefined;
 
   constructor(functions: Fields, options: RestoreOptions, { threadId }: InvokeConfig) {
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -34,6 +35,7 @@ export class CallFollower implements LocalCaller {
 
   receive(event: CallEvent): void {
     if (event.type === "end") this.#end = event;
+    else if (event.type === "result") this.#uncommittedResult = event.result;
     else if (event.type === "tools") this.tools = event.tools as ToolSet;
     else if (event.type === "callback") this.callbacks.receive(event.name, event.event as Fields, event.key);
     else if (event.type === "failed") this.callbacks.onExecutionFailed(event.callbackKeys);
@@ -42,7 +44,7 @@ export class CallFollower implements LocalCaller {
 
   /** @param readStored Returns the result from the thread's state. */
   async succeed(readStored: () => CallResult): Promise<Fields> {
-    const result = this.#end?.result ?? readStored();
+    const result = this.#uncommittedResult ?? readStored();
     await this.callbacks.idle;
     this.callbacks.checkResult(result);
     if (result.initialParts.length > 0 && this.log.parts.at(-1)?.type !== "finish") {
@@ -73,7 +75,7 @@ export class CallFollower implements LocalCaller {
   #addPart(index: number, part: StreamPart): void {
     if (index === 0) {
       this.log.restart();
-      this.#end = undefined;
+      this.#end = this.#uncommittedResult = undefined;
     }
     this.#nextIndex = index === 0 || index === this.#nextIndex ? index + 1 : undefined;
     if (this.#nextIndex !== undefined) this.log.add(restorePart(part, this.#options));

@@ -4,6 +4,7 @@ import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts
 import type { CallProgress, CallRequest, DurableState, StepRecord } from "../agent-state.ts";
 import type { Fields } from "../fields.ts";
 import { initialStep } from "../recording/call-recorder.ts";
+import { resultPartKey } from "../result-parts.ts";
 import { expandRepeats, shareRepeats } from "../shared-values.ts";
 
 export interface CurrentCall {
@@ -28,16 +29,25 @@ export function readCurrentCall(state: DurableState, context: NodeContext): Curr
 }
 
 export function readOutcomes({ records }: CurrentCall): Fields {
-  return Object.assign({}, ...records.map(({ outcomes }) => expandRepeats(outcomes)));
+  const { [resultPartKey]: _part, ...all } = Object.assign(
+    {},
+    ...records.map(({ outcomes }) => expandRepeats(outcomes)),
+  );
+  return all;
 }
 
 /** Returns the update of `stepRecords` that adds a step's outcomes. */
 export function addStepRecord(
   { request, records }: CurrentCall,
   outcomes: Fields,
+  part: { readonly number: number; readonly value: unknown } | undefined,
   { stepRecords = [] }: DurableState,
 ): readonly StepRecord[] | Overwrite<readonly StepRecord[]> {
-  const record = { ...(records.length === 0 && { request }), outcomes: shareRepeats(outcomes, minSavedChars) };
+  const record = {
+    ...(records.length === 0 && { request }),
+    ...(part && { partNumber: part.number }),
+    outcomes: shareRepeats(part ? { ...outcomes, [resultPartKey]: part.value } : outcomes, minSavedChars),
+  };
   if (records === stepRecords) return [record];
   return stepRecords.length === 0 ? [...records, record] : new Overwrite([...records, record]);
 }

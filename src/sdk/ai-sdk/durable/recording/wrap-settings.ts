@@ -6,6 +6,7 @@ import type { Fields } from "../fields.ts";
 import { mapValues } from "../stored-values.ts";
 import type { CallRecorder } from "./call-recorder.ts";
 import { omitChunkTimeouts } from "./chunk-timeout.ts";
+import { withApprovedGoneTools } from "./gone-tools.ts";
 import { ModelRecorder } from "./model-recorder.ts";
 import { type Prepare, recordPrepareStep } from "./record-overrides.ts";
 import { recordConversion } from "./record-tool-input.ts";
@@ -23,11 +24,12 @@ type Hook = (...args: Fields[]) => unknown;
 
 /** @param beforeStep Is awaited between two steps, and returns the messages to add to the prompt. */
 export function wrapSettings(
-  settings: Fields,
+  given: Fields,
   recorder: CallRecorder,
   beforeStep?: (options: StepOptions) => Promise<readonly ModelMessage[]>,
 ): Fields {
-  checkSettings(settings);
+  checkSettings(given);
+  const settings = withApprovedGoneTools(given, recorder);
   const { tools, toolApproval, experimental_refineToolInput: refiners, stopWhen, _internal } = settings;
   const repair = (settings.repairToolCall ?? settings.experimental_repairToolCall) as Hook | undefined;
   const models = new ModelRecorder(recorder, settings);

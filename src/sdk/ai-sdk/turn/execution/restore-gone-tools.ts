@@ -1,6 +1,7 @@
 /** Keeps the results of a call's finished tools if a replay lacks those tools, as after a deploy or the outage of a tool server. */
 import type { Fields } from "../../durable/fields.ts";
 import type { AiSdk } from "../../durable/load-ai-sdk.ts";
+import { createStandIn } from "../../durable/recording/gone-tools.ts";
 
 /** What a stored result says about its tool. Release 0.5 stored neither `callKey` nor `isDynamic`. */
 export interface FinishedTool {
@@ -33,17 +34,5 @@ export function restoreGoneTools(settings: Fields, finished: readonly FinishedTo
   return {
     settings: { tools: { ...tools, ...standIns }, ...(active && { activeTools: [...active, ...names] }) },
     names,
-  };
-}
-
-function createStandIn({ name, isDynamic, hasModelOutput }: FinishedTool, sdk: AiSdk): Fields {
-  const refuse = async () => {
-    throw new Error(`The tool "${name}" is no longer available.`);
-  };
-  return {
-    inputSchema: sdk.jsonSchema({}),
-    execute: refuse,
-    ...(isDynamic && { type: "dynamic" }),
-    ...(hasModelOutput && { toModelOutput: refuse }),
   };
 }

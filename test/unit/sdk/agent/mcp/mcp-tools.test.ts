@@ -254,7 +254,7 @@ test("rejects colliding sanitized names unless a prefix separates them", async (
   expect([...first, ...rest].map(({ name }) => name)).toEqual(["a_b", "x_a_b", "x_c"]);
 });
 
-test("rejects invalid options, and task-only tools that are not filtered out", async () => {
+test("rejects invalid options, and a filter that names a task-only tool", async () => {
   const client = await connectInMemory({
     tools: [
       { name: "job", inputSchema: anyObject, execution: { taskSupport: "required" } },
@@ -264,7 +264,7 @@ test("rejects invalid options, and task-only tools that are not filtered out", a
   });
   const expectInvalid = (options: unknown, field: string, ...mentions: Mention[]) =>
     expect(mcpTools(client, options as McpToolsOptions)).rejects.toThrow(invalidField(field, ...mentions));
-  await expect(mcpTools(client)).rejects.toThrow(errorWith("Unsupported", {}, '"job"'));
+  await expect(mcpTools(client, { filter: ["job"] })).rejects.toThrow(errorWith("Unsupported", {}, '"job"'));
   expect(await mcpTools(client, { filter: ["work"] })).toHaveLength(1);
   await expectInvalid({ filter: ["work", "play"] }, "filter[1]", '"play"', "job", "work");
   await expectInvalid({ filter: 1 }, "filter");
