@@ -29,6 +29,7 @@ import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./mo
 import type { Conversation, PrepareStep, StepInfo, SystemPrompt } from "./model-turn/prepare-step.ts";
 import { type AgentState, agentNodes, type ReactAgentOptions } from "./react-agent.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
+import type { RunTools } from "./tools/run-tools.ts";
 import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";
 
@@ -99,9 +100,12 @@ export class BaseAgentBuilder<Output, Context> {
     return this;
   }
 
-  /** Sets the tools that the model can call, from `tool()`, `mcpTools()` or the AI SDK. Their names must be unique. */
-  tools(tools: ToolSet): this {
-    this.options.tools = readToolSet(tools, "tools");
+  /**
+   * Sets the tools that the model can call, from `tool()`, `mcpTools()` or the AI SDK. Their names must be unique. A function returns
+   * the tools of each run, such as those of its user's MCP servers.
+   */
+  tools(tools: ToolSet | RunTools<ToolSet, Context>): this {
+    this.options.tools = typeof tools === "function" ? (tools as RunTools<ToolSet>) : readToolSet(tools, "tools");
     return this;
   }
 

@@ -44,6 +44,8 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
   readonly repeatedCalls?: readonly StaffRequest[];
   /** @internal What a chat page shows of the calls that this message answers, by call ID. */
   readonly callDetails?: Readonly<Record<string, CallDetails>>;
+  /** What the calls that this message answers have written to their `state`. Read it with `readToolState`. */
+  readonly toolState?: readonly ToolStateWrite[];
   /** @internal Set on a model response for a chat with `messageMetadata`. */
   readonly stepDetails?: StepDetails;
   /** @internal On a question, what that option returned for the start of the answer. */
@@ -56,6 +58,13 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
     readonly status: "succeeded" | "failed";
   };
 };
+
+/** A tool's last write to a key of its `state`. The highest `version` of a key is current, and no `value` means that it is deleted. */
+export interface ToolStateWrite {
+  readonly key: string;
+  readonly version: number;
+  readonly value?: unknown;
+}
 
 /** A task that a sub-agent works on while the conversation continues. */
 export interface BackgroundTask {

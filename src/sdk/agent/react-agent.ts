@@ -2,6 +2,7 @@
 
 import { Send } from "../../engine/graph/command.ts";
 import { END, type Plan } from "../../engine/graph/execution-plan.ts";
+import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { isStandardSchema, type JsonSchema, type StandardSchema } from "../../engine/graph/standard-schema.ts";
 import type { Channel, StateOf } from "../../engine/graph/state/channels.ts";
 import { ephemeral } from "../../engine/graph/state/specialized-channels.ts";
@@ -26,14 +27,16 @@ import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
+import { type RunTools, shareRunTools } from "./tools/run-tools.ts";
+import type { Tool } from "./tools/tool.ts";
 import { createModelAccounting } from "./usage/model-accounting.ts";
 import { type Usage, usageChannel } from "./usage/token-usage.ts";
 
 /** Options for `createReactAgent`. */
 export interface ReactAgentOptions<Output = undefined> extends StateGraphCompileOptions, ModelSettings {
   name: string;
-  /** The tools that the model can call, from `tool()`, `mcpTools()` or the AI SDK. */
-  tools?: ToolSet;
+  /** The tools that the model can call, from `tool()`, `mcpTools()` or the AI SDK, or a function that returns them for each run. */
+  tools?: ToolSet | RunTools<ToolSet>;
   /**
    * The maximum supersteps per run. A model call takes one, and the tool calls of one response share one. Default 25.
    */
@@ -90,15 +93,21 @@ export function createReactAgent<Output = undefined>(
   const { tools: rawTools = [], output, outputJsonSchema, budget } = options;
   const compile = pickCompileOptions(options);
   if (typeof compile.name !== "string" || compile.name === "") throw invalid("name", "must be a non-empty string");
-  const tools = readToolSet(rawTools, "tools");
+  const read = (given: ToolSet) => readToolSet(given, "tools");
+  const [tools, loadTools] =
+    typeof rawTools === "function" ? [undefined, shareRunTools(rawTools, read)] : [read(rawTools), undefined];
   const { turn: turnOptions, policies } = readModelSettings(options, tools);
-  const byName = new Map(tools.map((tool) => [tool.name, tool]));
+  const byName = indexByName(tools ?? []);
   const final = output === undefined ? undefined : createStructuredOutput(output, outputJsonSchema);
   const turn = { ...turnOptions, final };
+  const callModel = async (state: Conversation, context: NodeContext) =>
+    runModelTurn(loadTools ? { ...turn, tools: await loadTools(context) } : turn, state, context);
   const createGraph = () =>
     new StateGraph<AgentChannels<Output>>(createChannels<Output>(final !== undefined))
-      .addNode("agent", (state, context) => runModelTurn(turn, state, context) as Promise<ModelTurn<Output>>, policies)
-      .addNode<ToolCall>("tools", (call, context) => runToolCall(byName, call, context, budget))
+      .addNode("agent", (state, context) => callModel(state, context) as Promise<ModelTurn<Output>>, policies)
+      .addNode<ToolCall>("tools", async (call, context) =>
+        runToolCall(loadTools ? indexByName(await loadTools(context)) : byName, call, context, budget),
+      )
       .addEdge("tools", "agent");
   const route = ({ messages, usage }: Conversation) => routeToolCalls(messages.at(-1), usage);
   const plan = planAgent(createGraph, { name: "agent", tools: byName, route, targets: ["tools", END] }, compile);
@@ -112,6 +121,10 @@ export function createReactAgent<Output = undefined>(
     },
     compile,
   );
+}
+
+function indexByName(tools: readonly Tool[]): ReadonlyMap<string, Tool> {
+  return new Map(tools.map((tool) => [tool.name, tool]));
 }
 
 export function readContextSchema(schema: unknown): Pick<Plan, "contextSchema"> {

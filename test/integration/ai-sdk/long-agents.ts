@@ -75,7 +75,7 @@ const drivers: Record<Way, (settings: Wire) => Driver> = {
     },
   }),
   durable: (settings) => ({
-    graph: durable(new ai.ToolLoopAgent(settings), { name: "long" }),
+    graph: durable(new ai.ToolLoopAgent(settings), { name: `long-${crypto.randomUUID()}` }),
     run: (agent) =>
       approveAll(
         (messages) => agent.generate({ messages: messages.slice(-1), ...thread }),

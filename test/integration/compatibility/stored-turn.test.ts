@@ -6,6 +6,7 @@ import { gunzipSync } from "node:zlib";
 import { expect, onTestFinished, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { buildTurn } from "../../fixtures/durable-turn/turn.ts";
+import * as withState from "../../fixtures/tool-state/agents.ts";
 import * as withFiles from "../../fixtures/turn-files/turn.ts";
 import * as withHistory from "../../fixtures/turn-input-texts/turn.ts";
 import * as withBlocks from "../../fixtures/turn-list-blocks/turn.ts";
@@ -52,6 +53,21 @@ test("a turn whose lists are stored in blocks finishes, and resumes with the mes
   expect((await app.runs.wait("turn")).run.status).toBe("succeeded");
   const events = await (await app.graphs.answer.resume("chat", {}, { runId: "turn" })).text();
   expect([...events.matchAll(/"delta":"(.*?)"/g)].map(([, delta]) => delta)).toEqual([...withBlocks.texts, "40"]);
+});
+
+test("the tools of a turn and of an agent find their stored state", async () => {
+  const store = unpackStore("tool-state");
+  await using app = createApp({
+    name: store,
+    graphs: withState.buildAgents(() => undefined),
+    store,
+    logger: { log() {} },
+  });
+  await app.start();
+  expect((await app.runs.wait("turn")).output).toBe("stored");
+  await app.runs.wait("agent");
+  const { values } = (await app.graphs.agent.getState({ threadId: "agent" }))!;
+  expect(values.messages.at(-1)?.content).toMatchObject([{ text: "stored" }]);
 });
 
 function unpackStore(fixture: string): string {

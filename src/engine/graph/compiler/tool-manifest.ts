@@ -3,6 +3,9 @@
 import { hash } from "../../../util/string-hash.ts";
 import type { ToolManifest } from "../execution-plan.ts";
 
+/** Stands in a manifest for the tools that a function returns for each run. */
+export const anyTool = "*";
+
 /**
  * Combines a graph's own tool rules with those of its subgraphs, by node name. The order of tools and nodes does not
  * affect the fingerprint. Neither does the source of functions, which differs between runtimes and bundlers.

@@ -9,7 +9,8 @@ import type { McpClient, McpToolsOptions } from "./mcp-tools.ts";
  * Pass a function that returns a newly connected client to reconnect after a server restart. With a plain client, a
  * lost session fails the run, unless `onSessionLost` is `report`.
  *
- * The list is a snapshot. If the server's tools change, call this again and rebuild the agent.
+ * The list is a snapshot. To get a current one for each run, call this in the function that you pass to `.tools()`. A client that your
+ * function has connected is then closed when the run ends or pauses.
  *
  * @throws `InvalidArgument` if an option is invalid or two tool names collide.
  * @throws `Unsupported` if `filter` names a tool that only works as an MCP task. Other such tools are left out with a warning.

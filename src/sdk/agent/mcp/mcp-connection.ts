@@ -42,6 +42,13 @@ export class McpConnection<Client extends Closable> {
     }
   }
 
+  /** Closes a client once the pending requests have settled. A later request connects again. */
+  close(client: Client = this.#client): void {
+    Promise.allSettled(this.#pendingRequests)
+      .then(() => client.close?.())
+      .catch(() => undefined);
+  }
+
   async #reconnect(connect: () => Promise<Client>): Promise<Client> {
     const stale = this.#client;
     try {
@@ -51,11 +58,7 @@ export class McpConnection<Client extends Closable> {
     } finally {
       this.#reconnecting = undefined;
     }
-    if (stale !== this.#client) {
-      Promise.allSettled(this.#pendingRequests)
-        .then(() => stale.close?.())
-        .catch(() => undefined);
-    }
+    if (stale !== this.#client) this.close(stale);
     return this.#client;
   }
 

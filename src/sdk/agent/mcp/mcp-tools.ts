@@ -9,6 +9,7 @@ import { checkOneOf, isObject } from "../../../run/request/field-validators.ts";
 import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { findClientRegion, isTransferClient } from "../../../run/residency/outbound/client-endpoint.ts";
 import type { WithdrawableTool } from "../model-turn/offer-tools.ts";
+import { closeWithRunTools } from "../tools/run-tools.ts";
 import { isSessionLostError } from "../tools/session-lost-error.ts";
 import {
   policyNames,
@@ -63,7 +64,7 @@ export interface McpClient {
     options?: McpRequestOptions,
   ): Promise<{ readonly tools: readonly McpTool[]; readonly nextCursor?: string | undefined }>;
   callTool(params: McpCall, optionsOrSchema?: unknown, options?: unknown): Promise<unknown>;
-  /** Called on a client that has been replaced after losing its session. */
+  /** Called on a client that has been replaced after losing its session, or whose run no longer needs it. */
   close?(): unknown;
 }
 
@@ -127,6 +128,7 @@ export async function mcpTools(
   const connect = async () => checkClient(typeof source === "function" ? await source() : source);
   const client = await connect();
   const connection = new McpConnection(client, typeof source === "function" ? connect : undefined);
+  if (typeof source === "function") closeWithRunTools(() => connection.close());
   const named = new Map<string, McpTool>();
   for (const mcpTool of filterTools(await listAllTools(client, signal), filter)) {
     const name = sanitizeToolName(prefix, mcpTool.name);

@@ -100,7 +100,7 @@ export interface ModelNode {
 }
 
 /** Validates the settings and splits them into turn options and node policies. Throws `InvalidArgument`. */
-export function readModelSettings(settings: ModelSettings, tools: readonly Tool[]): ModelNode {
+export function readModelSettings(settings: ModelSettings, tools: readonly Tool[] | undefined): ModelNode {
   const { llm, llmRegion, system, budget, price, rateLimit, sharedLimit, timeout, prepareStep, download } = settings;
   checkSystem(system);
   checkRegionName(llmRegion, "llmRegion");
@@ -112,7 +112,7 @@ export function readModelSettings(settings: ModelSettings, tools: readonly Tool[
   if (download !== undefined) checkFunction(download, "download");
   const callSettings = readCallSettings(settings, "");
   // Report unknown tool names now rather than in the first run.
-  selectTools(tools, callSettings);
+  if (tools) selectTools(tools, callSettings);
   const fallbackTimeout = timeout === undefined ? undefined : readTimeout("timeout", timeout);
   const turn = {
     model: checkModel(llm, "llm"),
@@ -123,7 +123,7 @@ export function readModelSettings(settings: ModelSettings, tools: readonly Tool[
     hasRetryPolicy: settings.retryPolicy !== undefined,
     alwaysStream: typeof timeout === "object" && timeout?.idleTimeout !== undefined,
     fallbackTimeout,
-    tools,
+    tools: tools ?? [],
     system,
     budget,
     price,

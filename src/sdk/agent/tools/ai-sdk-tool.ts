@@ -126,14 +126,18 @@ async function toExecutionOptions(
   toolContext: ToolContext,
 ): Promise<ToolExecutionOptions<unknown> & Pick<ToolContext, "idempotencyKey" | "idempotencyUuid">> {
   const { toolCallId, signal, idempotencyKey, messages = [], context } = toolContext;
+  let prompt: unknown;
   return {
     ...(toolContext instanceof ToolCallContext && { [toolContextKey]: toolContext }),
     toolCallId,
     idempotencyKey,
     idempotencyUuid: toIdempotencyUuid(idempotencyKey),
     abortSignal: signal,
-    // The SDK passes the prompt of the step, without the response that contains the call.
-    messages: buildPrompt(undefined, messages.slice(0, -1)) as ToolExecutionOptions<unknown>["messages"],
+    // The SDK passes the prompt of the step, without the response that contains the call. Few tools read it, and it grows with each step.
+    get messages() {
+      prompt ??= buildPrompt(undefined, messages.slice(0, -1));
+      return prompt as ToolExecutionOptions<unknown>["messages"];
+    },
     context: contextSchema ? await parse(contextSchema, context, "context") : context,
   };
 }

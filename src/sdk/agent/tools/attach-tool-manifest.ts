@@ -1,11 +1,11 @@
 /** Records an agent's tool names and approval settings in its plan, so that callers and workers can compare theirs. */
-import { createToolManifest } from "../../../engine/graph/compiler/tool-manifest.ts";
+import { anyTool, createToolManifest } from "../../../engine/graph/compiler/tool-manifest.ts";
 import type { ApprovalMode, Plan } from "../../../engine/graph/execution-plan.ts";
 import type { Tool } from "./tool.ts";
 
-/** Adds an agent's own tools to the manifest of its plan. */
-export function attachToolManifest(plan: Plan, tools: readonly Tool[]): Plan {
-  const own = { name: plan.name, tools: tools.flatMap(approvalRulesOf) };
+/** Adds an agent's own tools to the manifest of its plan. They are undefined if each run loads its own. */
+export function attachToolManifest(plan: Plan, tools: readonly Tool[] | undefined): Plan {
+  const own = { name: plan.name, tools: tools?.flatMap(approvalRulesOf) ?? [[anyTool, "never"] as const] };
   return { ...plan, tools: createToolManifest([own], plan.tools ? [["", plan.tools]] : []) };
 }
 

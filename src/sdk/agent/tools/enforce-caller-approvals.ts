@@ -1,5 +1,6 @@
 /** Enforces the approval settings of the release that submitted a run, on a worker whose own differ. */
 
+import { anyTool } from "../../../engine/graph/compiler/tool-manifest.ts";
 import type { ApprovalMode, ToolManifest } from "../../../engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import type { Tool } from "./tool.ts";
@@ -30,6 +31,9 @@ export function callerModes(tool: Pick<Tool, "name">, agent: string, caller: Too
   const definitions = caller.agents.filter(({ name }) => name === agent);
   // An unknown agent may have been renamed, so the settings of all the caller's agents apply to it.
   return (definitions.length > 0 ? definitions : caller.agents)
-    .flatMap(({ tools }) => tools.filter(([name]) => name === tool.name))
+    .flatMap(({ tools }) => {
+      const rules = tools.filter(([name]) => name === tool.name);
+      return rules.length > 0 ? rules : tools.filter(([name]) => name === anyTool);
+    })
     .map(([, mode]) => mode);
 }

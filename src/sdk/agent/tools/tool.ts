@@ -22,6 +22,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../..
 import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
+import type { ToolState } from "./tool-state.ts";
 
 /** What every caller of a tool provides, including a test that calls `execute` directly. See {@link ToolRunContext}. */
 export interface ToolContext
@@ -59,7 +60,10 @@ export interface ToolContext
 }
 
 /** The context that an agent passes to a tool's `execute` and `approval` functions. */
-export interface ToolRunContext extends ToolContext, Pick<NodeContext, "sleep" | "waitForSignal" | "store"> {}
+export interface ToolRunContext extends ToolContext, Pick<NodeContext, "sleep" | "waitForSignal" | "store"> {
+  /** Values that the agent's tools share. Unlike variables, they survive a crash. */
+  readonly state: ToolState;
+}
 
 /** What `tool()` passes to `execute`. Annotate the parameter with it to give the run's `context` a type. */
 export type AgentToolContext<Context = ToolContext["context"]> = ToolRunContext &

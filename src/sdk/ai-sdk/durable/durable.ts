@@ -1,12 +1,15 @@
 import type { ToolSet } from "ai";
 import { Send } from "../../../engine/graph/command.ts";
-import { createToolManifest } from "../../../engine/graph/compiler/tool-manifest.ts";
+import { anyTool, createToolManifest } from "../../../engine/graph/compiler/tool-manifest.ts";
 import { type AgentDescription, END, START } from "../../../engine/graph/execution-plan.ts";
 import { Annotation } from "../../../engine/graph/state/channels.ts";
 import { ephemeral } from "../../../engine/graph/state/specialized-channels.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
 import { fingerprintJson } from "../../agent/fingerprint-json.ts";
 import { createConversationChannel } from "../../agent/messages.ts";
+import { checkFunction } from "../../agent/model-turn/model-settings.ts";
+import { type RunTools, shareRunTools } from "../../agent/tools/run-tools.ts";
 import { createModelAccounting } from "../../agent/usage/model-accounting.ts";
 import { usageChannel } from "../../agent/usage/token-usage.ts";
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
@@ -55,6 +58,8 @@ export interface DurableOptions<CallOptions = never>
     Pick<StateGraphCompileOptions, keyof typeof graphOptionNames> {
   /** Identifies the agent in workers, run records and spans. */
   name: string;
+  /** Returns further tools for each run, such as those of its user's MCP servers. */
+  tools?: RunTools<ToolSet>;
 }
 
 /** The agent's `stopWhen` limits a call. This only ends a loop that would never stop. */
@@ -84,21 +89,36 @@ export function durable<Source extends AgentShape & { readonly settings: object 
 ): DurableAgent<Source> {
   const source = checkAgent(agent);
   if (typeof options?.name !== "string" || options.name === "") throw invalid("name", "must be a non-empty string");
-  const names: OptionNames<DurableOptions> = { ...graphOptionNames, ...modelOptionNames, name: true, user: true };
+  const names: OptionNames<DurableOptions> = {
+    ...graphOptionNames,
+    ...modelOptionNames,
+    name: true,
+    user: true,
+    tools: true,
+  };
   checkNames("", options, names);
   checkModelOptions(options);
-  const { llmRegion, price, budget, user, ...compile } = options;
+  const { llmRegion, price, budget, user, tools: runTools, ...compile } = options;
   checkUserOption(user);
   warnAboutRebuilds(options.name);
   const { settings } = source;
+  if (runTools !== undefined) checkFunction(runTools, "tools");
+  const loadAgent = runTools && shareRunTools(runTools, (tools) => addTools(source, tools));
   const { plan } = new StateGraph(createChannels() as DurableChannels)
-    .addNode("agent", async (state, context) => runAgentStep(source, { llmRegion, price, budget }, state, context))
-    .addNode<OpenCall>("tools", async (call, context) => answerOpenCall(settings.tools as ToolSet, call, context))
+    .addNode("agent", async (state, context) =>
+      runAgentStep(loadAgent ? await loadAgent(context) : source, { llmRegion, price, budget }, state, context),
+    )
+    .addNode<OpenCall>("tools", async (call, context) => {
+      // An approval needs no tool.
+      const own = loadAgent && !call.approvalId ? await loadAgent(context) : source;
+      return answerOpenCall(own.settings.tools as ToolSet, call, context);
+    })
     .addEdge(START, "agent")
     .addConditionalEdges("agent", routeStep, ["agent", "tools", END])
     .addEdge("tools", "agent")
     .compile({ ...compile, maxSteps });
-  const tools = createToolManifest([{ name: plan.name, tools: listApprovalModes(settings) }], []);
+  const rules = [...listApprovalModes(settings), ...(runTools ? [[anyTool, "never"] as const] : [])];
+  const tools = createToolManifest([{ name: plan.name, tools: rules }], []);
   // Added after compiling, so that the graph keeps the version to which the waiting runs of release 0.4 are pinned.
   const channels = new Map(plan.channels).set("stepRecords", stepRecords as never);
   const models = createModelAccounting({ budget, price }, settings.model);
@@ -129,6 +149,16 @@ function checkAgent(agent: unknown): SdkAgent {
       );
   checkSettings(settings);
   return new (base.constructor as new (settings: Fields) => SdkAgent)(settings);
+}
+
+/** A tool must not replace one of the agent's own, whose approval it would drop. */
+function addTools(agent: SdkAgent, tools: ToolSet): SdkAgent {
+  const { settings } = agent;
+  if (!isObject(tools)) throw invalid("tools", "the function must return a record of AI SDK tools by name");
+  const own = (settings.tools ?? {}) as ToolSet;
+  const taken = Object.keys(tools).find((name) => Object.hasOwn(own, name));
+  if (taken !== undefined) throw invalid(`tools.${taken}`, "the agent has a tool of this name already");
+  return new (agent.constructor as new (settings: Fields) => SdkAgent)({ ...settings, tools: { ...own, ...tools } });
 }
 
 function createChannels(): Omit<DurableChannels, "stepRecords"> {

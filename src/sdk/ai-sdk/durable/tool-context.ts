@@ -9,7 +9,7 @@ import type { AgentToolContext } from "../../agent/tools/tool.ts";
 import { toolContextKey } from "../../agent/tools/tool-context-key.ts";
 
 /**
- * Returns the run's context for the second argument of an AI SDK tool's `execute`. It has the call's idempotency key, durable
+ * Returns the run's context for the second argument of an AI SDK tool's `execute`. It has the call's idempotency key, the tools' `state`, durable
  * tasks and sleeps, signals and child runs.
  *
  * @throws `Unsupported` unless an agent, `durable`, `durableCall` or a turn runs the tool.

@@ -35,8 +35,12 @@ export async function recoverStep(step: DiscardedStep): Promise<ThreadMessage[]>
   // Without a response, the step was running approved calls of the previous one.
   const results = getToolCalls(response ?? messages.findLast(({ role }) => role === "assistant")).flatMap(
     ({ toolCallId, toolName }): ModelMessage[] => {
-      const output = readOutput(findExecution(toolCallId, calls));
-      return output ? [{ role: "tool", content: [{ type: "tool-result", toolCallId, toolName, output }] }] : [];
+      const record = findExecution(toolCallId, calls);
+      const output = readOutput(record);
+      const writes = record?.toolState && { toolState: record.toolState };
+      return output
+        ? [{ role: "tool", content: [{ type: "tool-result", toolCallId, toolName, output }], ...writes }]
+        : [];
     },
   );
   const prompt = call && response ? messagesOfCall(fromStored(call.parameters, sdk) as CallParameters) : [];
