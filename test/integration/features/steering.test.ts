@@ -8,6 +8,7 @@ import { chatHandler, durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { type Script, scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
 import { type AgentKind, agentKinds, createAgentGraph } from "../../support/agent-kinds.ts";
+import { collect } from "../../support/collect.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
@@ -114,7 +115,7 @@ describe.each(
   it("streams the answer to a message that another run has taken", async () => {
     const t = await setUp(kind, where, [toolCall("look"), "Done."]);
     await t.begin();
-    const updates = Array.fromAsync(t.agent.streamText("B", steer));
+    const updates = collect(t.agent.streamText("B", steer));
     await untilStored(t.saver, 2);
     t.release();
     expect(await updates).toEqual([{ text: "Done.", committed: "Done." }]);
@@ -236,7 +237,7 @@ describe.each(["a checkpointer", "an app"])("a durable agent's own methods with 
     await untilStored(t.store, 2);
     t.release();
     expect((await first).steps).toHaveLength(3);
-    expect((await Array.fromAsync((await second).textStream)).join("")).toBe("Done.");
+    expect((await collect((await second).textStream)).join("")).toBe("Done.");
     expect(t.prompts()).toEqual(["A", "A..B", "A..B.."]);
     expect([t.seen, onStepEnd.mock.calls.length]).toEqual([[1, 4, 6], 3]);
   });
@@ -248,7 +249,7 @@ describe.each(["a checkpointer", "an app"])("a durable agent's own methods with 
     const second = t.agent.generate({ ...steer, messages: [{ role: "user", content: "B" }] });
     await untilStored(t.store, 2);
     t.release();
-    const types = (await Array.fromAsync(first.stream)).map(({ type }) => type);
+    const types = (await collect(first.stream)).map(({ type }) => type);
     expect(types.filter((type) => type.startsWith("finish"))).toEqual([...Array(3).fill("finish-step"), "finish"]);
     expect([await first.text, (await second).text]).toEqual(["Done.", "Done."]);
     expect(t.prompts()).toEqual(["A", "A..B", "A..B.."]);

@@ -5,6 +5,7 @@ import { z } from "zod";
 import { saveStoppedText } from "../../../../src/cluster/coordinator/dispatch/save-stopped-text.ts";
 import { Command, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
+import { isAnswerInterrupted } from "../../../../src/sdk/ai-sdk/is-answer-interrupted.ts";
 import { chatHandler, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
@@ -170,3 +171,15 @@ it.each(["has died", "has been replaced", "is alive"])(
     expect((await TestChat.load(second)).transcript).toEqual(["Go", fate === "is alive" ? "" : "One", "Next", "Two"]);
   },
 );
+
+it("needs no sign of life from a connected worker before a new message stops its answer", async () => {
+  const requested = Promise.withResolvers<void>();
+  const t = await setUp(() => new Promise<never>(() => requested.resolve()));
+  await t.start("Go");
+  await requested.promise;
+  const thread = await t.graph.openThread(threadId);
+  const getRun = vi.fn();
+  const saver = { listRuns: t.saver.listRuns.bind(t.saver), getRun } as never;
+  expect(await isAnswerInterrupted({ ...thread, saver }, threadId)).toBe(false);
+  expect(getRun).not.toHaveBeenCalled();
+});
