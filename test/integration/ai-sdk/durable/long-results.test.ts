@@ -3,6 +3,7 @@ import { isStepCount, ToolLoopAgent } from "ai";
 import { describe, expect, test } from "vitest";
 import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import { toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
+import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { interceptSaver } from "../../../support/intercept-saver.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
@@ -51,6 +52,6 @@ describe.each(["generate", "stream"])("%s", (mode) => {
     const { agent } = createShop(() => "paid", {}, { checkpointer });
     const result = agent[mode]({ prompt, threadId });
     await expect(result.then(({ text }: Wire) => text)).rejects.toEqual(errorWith("StateNotSerializable"));
-    if (mode === "stream") await expect(Array.fromAsync((await result).textStream)).rejects.toThrow();
+    if (mode === "stream") await expect(collect((await result).textStream)).rejects.toThrow();
   });
 });

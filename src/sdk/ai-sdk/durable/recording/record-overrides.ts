@@ -55,8 +55,8 @@ export function recordPrepareStep(prepare: Prepare, options: Fields, recorder: C
     keys = given.map(keyOfMessage);
     return (await prepare(options)) ?? {};
   };
-  const select = ({ messages, ...rest }: Fields): StoredOverrides => {
-    if (rest.model === options.model || rest.model === null) rest.model = undefined;
+  const select = ({ messages, model, ...others }: Fields): StoredOverrides => {
+    const rest = model == null || model === options.model ? others : { ...others, model };
     const messageRanges = Array.isArray(messages) ? toMessageRanges(messages, keys) : undefined;
     const stored = toStoredOverrides(rest);
     if (!admitMessages(messageRanges, recorder)) return { ...stored, isComplete: false };
