@@ -74,6 +74,7 @@ export async function bundle(folder: string): Promise<void> {
       embedConsole,
       copyForUrlClient(folder, main, light),
       copyPropagators,
+      selectNodePlatform,
       inputSourceMaps(folder),
       markConstantsPure(folder),
     ],
@@ -219,12 +220,25 @@ function copyForUrlClient(folder: string, main: string, light: readonly string[]
 const copyPropagators: Plugin = {
   name: "copy-propagators",
   async resolveId(id, importer = "") {
-    const isInCopy = isPackageCopy(importer) && id.startsWith(".");
+    const isInCopy = isPackageCopy(importer) && /^[.#]/.test(id);
     if (!isInCopy && !(id === "@opentelemetry/core" && importer.endsWith("w3c-trace-context.js"))) return null;
-    const resolved = await this.resolve(id, importer.replace(copySuffix, ""));
+    const resolved = await this.resolve(id, importer.replace(copySuffix, ""), { custom: { isCopy: true } });
     return { id: resolved!.id + copySuffix, moduleSideEffects: false };
   },
   load: (id) => (isPackageCopy(id) ? readFileSync(id.replace(copySuffix, ""), "utf8") : null),
+};
+
+/**
+ * Gives the OpenTelemetry SDK its Node variant, which only hosts load. A neutral bundle would get the browser's, which ignores the
+ * `OTEL_*` variables. The copy of the propagators keeps that one.
+ */
+const selectNodePlatform: Plugin = {
+  name: "select-node-platform",
+  async resolveId(id, importer = "", { custom }) {
+    if (id !== "#platform" || custom?.isCopy || !importer.includes("@opentelemetry")) return null;
+    const resolved = (await this.resolve(id, importer))!;
+    return { ...resolved, id: resolved.id.replace(join("platform", "browser"), join("platform", "node")) };
+  },
 };
 
 function isPackageCopy(id: string): boolean {
