@@ -3,7 +3,7 @@ import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import { isCall } from "../../../run/chat/repeat-staff-requests.ts";
 import { onlyRepeatsCalls } from "../../../run/chat/unfinished-calls.ts";
 import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { type AgentMessage, getToolCalls } from "../../agent/messages.ts";
+import type { AgentMessage } from "../../agent/messages.ts";
 import { listUnexecutedCalls } from "./list-unexecuted-calls.ts";
 import { metadataPartsKey, toFinishParts, toStepPart } from "./metadata-parts.ts";
 import { type ChatConversation, splitChatTurns } from "./split-chat-turns.ts";
@@ -50,7 +50,8 @@ export function toUIMessages(conversation: ChatConversation, visibility: Visibil
         Object.assign(call, unexecuted.has(calls.get(call)!) ? notExecutedOutcome : unknownOutcome);
     const last = replies.findLast((reply) => !onlyRepeatsCalls(reply));
     // An answer that was stopped in a tool, or before its first word, has no text that could carry the mark.
-    const isIncomplete = last?.role !== "assistant" || getToolCalls(last).length > 0;
+    const isIncomplete =
+      last?.role !== "assistant" || last.content.some((part) => part.type === "tool-call" && !part.providerExecuted);
     const hasFailed = failure !== undefined && index === turns.length - 1;
     const stopped = last?.stopped || (isIncomplete && !isUnfinished && !hasFailed && stoppedIds?.has(question?.id));
     if (stopped && parts.length === 0) parts.push({ type: "step-start" });
