@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
 import { root } from "../../support/imports.ts";
 import { ModelServer, type Reply } from "../../support/model-server.ts";
-import { start } from "../../support/process.ts";
+import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { requirePackages } from "../../support/tools.ts";
 
@@ -19,7 +19,7 @@ import { support } from "./support.js";
 setOpenAIAPI("chat_completions");
 const app = createApp({ graphs: { support }, store: "sqlite:runs.db", takeoverMs: 600 });
 await app.start();
-const options = { threadId: "ticket", runId: "ticket", streamMode: "custom" };
+const options = { threadId: "ticket", runId: "ticket", streamMode: "custom", budget: { tokens: Number(process.env.BUDGET ?? 9_000) } };
 for await (const event of await app.graphs.support.stream("Refund order 7.", options)) console.log(JSON.stringify(event));
 const { run, output } = await app.runs.wait("ticket");
 console.log("result", JSON.stringify({ output, usage: run.usage }));
@@ -60,6 +60,16 @@ it("an agent streams, hands off, survives a kill and reports its cost", { timeou
   expect(readFileSync(join(cwd, "refunds.txt"), "utf8")).toBe("7\n");
   expect(server.requests).toHaveLength(4);
   expect(server.requests[3]!.body.messages).toEqual(server.requests[2]!.body.messages);
+});
+
+it("a budget stops the agent", { timeout: 300_000 }, async () => {
+  await using server = await ModelServer.listen([
+    { calls: [{ id: "a", name: "transfer_to_Billing", arguments: {} }], tokens },
+  ]);
+  const env = { OPENAI_BASE_URL: server.url, OPENAI_API_KEY: "test", BUDGET: "1000" };
+  const { output } = await run(process.execPath, ["main.js"], { cwd: createRecipeProject(), env, timeoutMs });
+  expect(output).toContain("code: 'BudgetExceeded'");
+  expect(server.requests).toHaveLength(1);
 });
 
 function createRecipeProject(): string {
