@@ -2,7 +2,7 @@
 import type { TaskContext } from "../../../engine/calls/task-context.ts";
 import { currentContextOrNone, type NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { withRetry } from "../../../engine/policy/retry.ts";
-import { type CancellationScope, stopOnAbort } from "../../../engine/scope/cancellation-scope.ts";
+import type { CancellationScope } from "../../../engine/scope/cancellation-scope.ts";
 import type { TaskAttempt } from "../../../engine/scope/task-attempt.ts";
 
 /** What a function that returns a run's tools gets. */
@@ -56,7 +56,9 @@ async function loadOnce<Tools>(load: (context: RunToolsContext) => Promise<Tools
   // Unlike the node's signal, that of a child scope also aborts when the run succeeds or pauses.
   const lifetime = taskAttempt.options.scope.cancellation.createChild();
   const { signal } = lifetime;
-  const stopFollowingNode = stopOnAbort(node.signal, lifetime);
+  const nodeSignal = node.signal;
+  const stop = () => lifetime.stop(nodeSignal.reason);
+  nodeSignal.addEventListener("abort", stop, { once: true });
   loadingSignals.set(taskAttempt, signal);
   try {
     const loading = load({ runId, threadId, user, tenant, store, residency, checkRegion, context, signal });
@@ -66,6 +68,6 @@ async function loadOnce<Tools>(load: (context: RunToolsContext) => Promise<Tools
     lifetime.release();
     throw thrown;
   } finally {
-    stopFollowingNode();
+    nodeSignal.removeEventListener("abort", stop);
   }
 }

@@ -8,7 +8,6 @@ import { currentContextOrNone, type NodeContext } from "../../../engine/graph/no
 import type { StepCalls } from "../../../engine/scope/step-calls.ts";
 import type { TaskAttempt } from "../../../engine/scope/task-attempt.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import { decodeValue, encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { copyData } from "../../../util/copy-data.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import type { AgentMessage, ToolStateWrite } from "../messages.ts";
@@ -55,7 +54,7 @@ export class ToolCallState implements ToolState {
     if (typeof key !== "string") throw invalid("state.set: key", "must be a string");
     const [writer, values] = [this.#findWriter(), loadValues(this.#attempt)];
     const version = (values.get(key)?.version ?? 0) + 1;
-    const write = { key, version, value: decodeValue(encodeValue(value, `state.${key}`)) };
+    const write = { key, version, value: writer.options.calls.copyAsStored(value, `state.${key}`) };
     values.set(key, write);
     writesOf(writer).set(key, write);
   }
@@ -120,8 +119,7 @@ function loadValues(attempt: TaskAttempt): Writes {
   const byNode = currentValues.get(calls) ?? new Map<string, Writes>();
   if (byNode.has(prefix)) return byNode.get(prefix)!;
   const values = mergeMessages(readConversation(attempt));
-  for (const { taskId, data } of calls.earlierResults)
-    if (taskId.startsWith(prefix)) merge(values, findStoredWrites(decodeValue(data)));
+  for (const stored of calls.readEarlierResults(prefix)) merge(values, findStoredWrites(stored));
   currentValues.set(calls, byNode.set(prefix, values));
   return values;
 }
