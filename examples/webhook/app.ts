@@ -18,6 +18,8 @@ export async function receiveWebhook(request: Request, secret: string): Promise<
     return Response.json({ runId: run.id }, { status: 202 });
   } catch (error) {
     if (AgentmaticError.is(error, "InvalidArgument")) return new Response(error.message, { status: 400 });
+    // The vendor has repeated a webhook with a changed field. The first one is stored.
+    if (AgentmaticError.is(error, "AlreadyExists")) return new Response(null, { status: 204 });
     throw error;
   }
 }

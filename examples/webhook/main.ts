@@ -1,12 +1,17 @@
-/** Plays the vendor: it sends a forged request, a purchase twice, and then an uninstall. */
+/** Plays the vendor: it sends a forged request, a purchase three times, and then an uninstall. */
 import { setTimeout } from "node:timers/promises";
 import { app, receiveWebhook } from "./app.ts";
 import { sign } from "./signature.ts";
 
 const secret = crypto.randomUUID();
 
-async function send(type: string, data: object, signWith: string = secret): Promise<Response> {
-  const [body, sentAt] = [JSON.stringify({ id: crypto.randomUUID(), type, account: "acme", data }), String(Date.now())];
+async function send(
+  type: string,
+  data: object,
+  id: string = crypto.randomUUID(),
+  signWith = secret,
+): Promise<Response> {
+  const [body, sentAt] = [JSON.stringify({ id, type, account: "acme", data }), String(Date.now())];
   const headers = { "x-sent-at": sentAt, "x-signature": sign(signWith, sentAt, body) };
   const response = await receiveWebhook(
     new Request("http://localhost/webhook", { method: "POST", headers, body }),
@@ -24,8 +29,9 @@ async function count(
 }
 
 await app.start();
-const forged = await send("uninstalled", {}, "a wrong secret");
-for (const attempt of [1, 2]) await send("purchased", { session: "cs_1", plan: "team", attempt });
+const forged = await send("uninstalled", {}, "forged", "a wrong secret");
+for (const [attempt, id] of ["first", "first", "second"].entries())
+  await send("purchased", { session: "cs_1", plan: "team", attempt }, id);
 while ((await count("sync", "succeeded")) < 3) await setTimeout(50);
 
 const { runId } = await (await send("uninstalled", {})).json();

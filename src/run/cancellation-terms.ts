@@ -10,6 +10,9 @@ import { noteOf, type RunRecord, type RunSpec } from "./run-record.ts";
 
 export type CancellationTerms = readonly string[];
 
+/** Every run has this term. It limits a cancellation to the runs that one run starts itself, because they do not pass it on. */
+export const directOnlyTerm = "direct";
+
 /** What the selected runs have in common. "" selects the runs without a tenant, or those of no preview. */
 export interface Selection extends Pick<Owned, "tenant" | "user"> {
   readonly graph?: string | undefined;
@@ -39,6 +42,7 @@ export function startsCancelled(run: RunRecord): boolean {
 export function hasTerms(spec: RunSpec, lines: readonly string[], terms: CancellationTerms): boolean {
   const { graph, user, originPreview: preview = "" } = spec;
   const own = [
+    directOnlyTerm,
     ...toCancellationTerms({
       graph: graph.name,
       tenant: tenantOf(spec) ?? "",

@@ -1,7 +1,7 @@
 /** Builds the request that admits, retries or answers a child, with everything that it inherits. */
 
 import { AgentmaticError } from "../../errors.ts";
-import type { CancellationTerms } from "../../run/cancellation-terms.ts";
+import { type CancellationTerms, directOnlyTerm } from "../../run/cancellation-terms.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import { describeSubmitter, tenantOf } from "../../run/owner.ts";
 import { pickParentOptions } from "../../run/request/child-options.ts";
@@ -98,7 +98,8 @@ export async function readCancellations(
   { state, parent }: ChildLog,
   { start }: Child,
 ): Promise<CancellationTerms[] | undefined> {
-  const { cancellations: inherited = [] } = state.origins.get(start.origin)!;
+  const { cancellations = [] } = state.origins.get(start.origin)!;
+  const inherited = cancellations.filter((terms) => !terms.includes(directOnlyTerm));
   const all = [...inherited.map((terms) => ({ terms, retries: 0 })), ...state.cancellations.values()];
   if (all.length === 0) return undefined;
   const run = await saver.getRun(parent.runId, { omitInput: true });

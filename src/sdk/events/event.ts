@@ -42,5 +42,6 @@ export function event<Schema extends StandardSchema>(
   const plan = buildJobPlan({ ...(options as object), name, input: schema, replay: "named" }, (others) =>
     buildEntrypointPlan(others, (data, ctx) => deliverEvent(name, data, ctx)),
   );
-  return new CompiledGraph({ ...plan, isEvent: true }) as never;
+  // An event would otherwise wait behind the backlog that it is to cancel, or that an urgent listener is to pass.
+  return new CompiledGraph({ ...plan, isEvent: true, priorityOfRun: () => Promise.resolve("high") }) as never;
 }

@@ -2,6 +2,7 @@
 
 import { isSelected, toCancellationTerms } from "../../run/cancellation-terms.ts";
 import { zoned } from "../../run/ids.ts";
+import { tenantOf } from "../../run/owner.ts";
 import { keyLineId } from "../../run/run-places.ts";
 import {
   endTimeOf,
@@ -17,6 +18,7 @@ import type { SearchQuery } from "../checkpoint/search-index-interface.ts";
 import { executeSearch } from "../search/execute-search.ts";
 import type { WorkflowSelection } from "../waits/children/child-log-entries.ts";
 import { listKeyRuns } from "../waits/lines/list-key-runs.ts";
+import { decodeSettings } from "../waits/resumes/inherit-options.ts";
 import { type CancellationHost, mapInBatches, SuccessorCanceller, starterOf } from "./successor-canceller.ts";
 
 export interface WorkflowCancellation extends WorkflowSelection {
@@ -65,11 +67,21 @@ export async function cancelWorkflowRuns(host: CancellationHost, request: Workfl
     const ended = { statuses: runStatuses.filter(isEnding), endedSinceMs: sinceMs };
     return store.searchIndex ? [...(await searchRuns(store, name, tenant, ended)), ...runs] : runs;
   };
+  /** Whether an event in the workflow's `on` came before the cancelling one, and may still start a run. */
+  const isOvertaken = ({ spec, state }: RunRecord) =>
+    event !== undefined &&
+    !isEnding(state.status) &&
+    tenantOf(spec) === tenant &&
+    spec.originPreview === preview &&
+    isAcceptedBefore(spec, event) &&
+    dueMsOf(spec) <= event.createdAtMs;
   const canceller = new SuccessorCanceller(host, terms, event?.runId);
   // The work may pass on during a scan, or from an event to the workflow between their listings, so the workflow is then listed twice.
   for (const name of events.length > 0 || !(line || store.searchIndex) ? [graph, ...events, graph] : [graph]) {
-    const roots = await mapInBatches(await list(name), findRoot);
+    const runs = await list(name);
+    const roots = await mapInBatches(runs, findRoot);
     await canceller.cancel(roots.filter((root) => root !== undefined));
+    if (name !== graph) await canceller.cancelListenersOf(runs.filter(isOvertaken));
   }
   return canceller.cancelled;
 }
@@ -77,7 +89,14 @@ export async function cancelWorkflowRuns(host: CancellationHost, request: Workfl
 /** An event is not before itself. Of two runs that different processes have accepted in one millisecond, either may be first. */
 function isAcceptedBefore(run: RunSpec, event: RunSpec): boolean {
   const difference = run.createdAtMs - event.createdAtMs || (run.orderInMs ?? 0) - (event.orderInMs ?? 0);
-  return difference <= 0 && run.runId !== event.runId;
+  // Two runs of one event must not cancel each other's listeners.
+  if (difference === 0 && run.graph.name === event.graph.name) return run.runId < event.runId;
+  return difference <= 0;
+}
+
+function dueMsOf(spec: RunSpec): number {
+  const { start = { delayMs: 0 } } = decodeSettings(spec);
+  return "atMs" in start ? start.atMs : spec.createdAtMs + start.delayMs;
 }
 
 /** Returns the runs oldest first. It keeps a run whose status has changed since the index was read, because that may have left a successor. */

@@ -10,7 +10,7 @@
  */
 
 import { type Ports, sleep } from "../../ports.ts";
-import { type CancellationTerms, isSelected } from "../../run/cancellation-terms.ts";
+import { type CancellationTerms, directOnlyTerm, isSelected } from "../../run/cancellation-terms.ts";
 import { isEnding, noteOf, type RunRecord } from "../../run/run-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { ChildLog } from "../waits/children/child-log.ts";
@@ -65,6 +65,15 @@ export class SuccessorCanceller {
     }
   }
 
+  /** Cancels the selected runs that these events have started or have yet to start. The work of their other listeners is left alone. */
+  async cancelListenersOf(events: readonly RunRecord[]): Promise<void> {
+    const terms = [...this.#terms, directOnlyTerm];
+    const started = await mapInBatches(events, async (event) =>
+      this.#readSuccessors(await this.#markLog(event, terms)),
+    );
+    await this.cancel(started.flat().filter((run) => isSelected(run, terms)));
+  }
+
   #takeNew(runs: readonly RunRecord[]): RunRecord[] {
     return runs.filter(({ spec }) => !this.#visited.has(spec.runId) && this.#visited.add(spec.runId));
   }
@@ -83,7 +92,7 @@ export class SuccessorCanceller {
   }
 
   /** Returns the run's log, which has the cancellation if a run may still be admitted from it. */
-  async #markLog(run: RunRecord): Promise<ChildLog | undefined> {
+  async #markLog(run: RunRecord, terms = this.#terms): Promise<ChildLog | undefined> {
     const { saver, ports } = this.#host;
     const { spec, state } = run;
     if (!(await this.#host.isInRegion(spec.threadId))) {
@@ -96,9 +105,9 @@ export class SuccessorCanceller {
     // A cancellation does not wait for a write to the log that is in flight.
     const mayWrite = !isEnding(state.status) || (state.status === "cancelled" && state.base !== undefined);
     const retries = noteOf(state).reopened?.count ?? 0;
-    const isMarked = log.state.cancellations.get(this.#terms.join())?.retries === retries;
+    const isMarked = log.state.cancellations.get(terms.join())?.retries === retries;
     if ((mayWrite || log.state.counts.unfinished > 0) && !isMarked && !log.state.isClosed)
-      await log.append([{ type: "cancellation", terms: this.#terms, retries }]);
+      await log.append([{ type: "cancellation", terms, retries }]);
     return log;
   }
 

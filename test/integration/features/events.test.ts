@@ -4,6 +4,7 @@ import { describe, expect, expectTypeOf, it } from "vitest";
 import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { event, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { erase } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -217,5 +218,64 @@ describe("cancelOn", () => {
     await ports.advance(30_000);
     expect((await app.runs.get(lastId!)).status).toBe("cancelled");
     expect(await listLeft()).toHaveLength(1);
+  });
+
+  it("passes the backlog that it cancels", async () => {
+    const { start, ports } = createDeployment();
+    let fetched = 0;
+    const sync = workflow({ name: "sync", cancelOn: uninstalled }, (_: object, ctx) =>
+      ctx.task("fetch", () => {
+        fetched++;
+        return sleep(ports.timers, 10_000, ctx.signal);
+      }),
+    );
+    const app = await start({ uninstalled, sync }, { slots: 2 });
+    for (let count = 0; count < 20; count++) await app.graphs.sync.submit({}, { tenant: "acme" });
+    const run = await app.graphs.uninstalled.submit({}, { tenant: "acme" });
+    await ports.settle(run.result());
+    expect(fetched).toBeLessThanOrEqual(4);
+  });
+
+  it("stops the listener of an earlier event that it has overtaken, and nothing else of that event", async () => {
+    const { start, ports } = createDeployment();
+    const ran: string[] = [];
+    const installed = event("installed", z.object({ name: z.string() }), { key: () => "all" });
+    const sync = workflow({ name: "sync", on: installed, cancelOn: uninstalled }, ({ name }, ctx) =>
+      ctx.task("note", () => ran.push(`${ctx.tenant} ${name}`)),
+    );
+    const onboard = workflow({ name: "onboard", on: installed }, async ({ name }, ctx) => {
+      if (name === "overtaken") await ctx.submit(sync, { name: "onboarding" });
+    });
+    const app = await start({ installed, uninstalled, sync, onboard });
+    for (const tenant of ["acme", "other"]) {
+      // The delayed event holds back the next one of its key.
+      await app.graphs.installed.submit({ name: "delayed" }, { tenant, delayMs: 60_000 });
+      await app.graphs.installed.submit({ name: "overtaken" }, { tenant });
+    }
+    const run = await app.graphs.uninstalled.submit({}, { tenant: "acme" });
+    await app.graphs.installed.submit({ name: "later" }, { tenant: "acme" });
+    await ports.settle(run.result());
+    await ports.advance(120_000);
+    expect(ran.toSorted()).toEqual([
+      ...["acme delayed", "acme later", "acme onboarding"],
+      ...["other delayed", "other onboarding", "other overtaken"],
+    ]);
+  });
+
+  it.each([false, true])("leaves one run of a burst of unordered reinstalls (by key: %s)", async (isByKey) => {
+    const { start, ports } = createDeployment();
+    const connected = event("connected", z.object({ account: z.string() }));
+    const key = ({ account }: { account: string }) => account;
+    const mirror = workflow(
+      { name: "mirror", on: connected, key, cancelOn: { event: connected, ...(isByKey && { key }) } },
+      (_, ctx) => ctx.waitForSignal("never"),
+    );
+    const app = await start({ connected, mirror });
+    const accounts = ["a", "b", "a", "b", "a"];
+    const runs = await ports.settle(Promise.all(accounts.map((account) => app.graphs.connected.submit({ account }))));
+    await ports.advance(60_000);
+    const ids = await Promise.all(runs.map(async (run) => (await run.result()).started.mirror!));
+    const left = await app.runs.searchRuns({ graph: "mirror", statuses: ["queued", "running", "interrupted"] });
+    expect(left.runs.map(({ runId }) => runId).sort()).toEqual(ids.slice(isByKey ? -2 : -1).sort());
   });
 });
