@@ -385,7 +385,7 @@ export const RunWaitSchema: GenMessage<RunWait> = /*@__PURE__*/
  */
 export type RunLine = Message<"agentmatic.v1.RunLine"> & {
   /**
-   * "key" or "limit".
+   * "key", "limit" or "throttle".
    *
    * @generated from field: string kind = 1;
    */
@@ -3592,7 +3592,7 @@ export type LineStats = Message<"agentmatic.v1.LineStats"> & {
   line: string;
 
   /**
-   * "key" or "limit".
+   * "key", "limit" or "throttle".
    *
    * @generated from field: string kind = 2;
    */
