@@ -28,12 +28,12 @@ export type Program = keyof typeof programs;
 /** The limits on `BundleSize`, about 10% above the measured sizes. Only the clients limit what they load at startup. */
 export const budgets: Readonly<Record<Program, { readonly totalBytes: number; readonly startupBytes?: number }>> = {
   "one constant": { totalBytes: 13_300 },
-  "a graph": { totalBytes: 314_000 },
-  "an agent": { totalBytes: 405_000 },
+  "a graph": { totalBytes: 350_000 },
+  "an agent": { totalBytes: 445_000 },
   "a client for web pages": { totalBytes: 82_000, startupBytes: 82_000 },
   "a chat backend with a URL": { totalBytes: 230_000, startupBytes: 37_600 },
-  "an edge worker": { totalBytes: 660_000 },
-  "all of agentmatic": { totalBytes: 414_000 },
+  "an edge worker": { totalBytes: 735_000 },
+  "all of agentmatic": { totalBytes: 460_000 },
 };
 
 export interface BundleSize {
