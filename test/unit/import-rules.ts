@@ -33,15 +33,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     folders: ["src/storage/search", "src/storage/waits", "src/storage/checkpoint", "src/run", ...base],
   },
   "src/storage/long-term-store": {
-    folders: [
-      "src/run/auth",
-      "src/run/residency",
-      "src/storage/checkpoint",
-      "src/run/telemetry",
-      "src/run",
-      "src/errors",
-      "src/ports",
-    ],
+    folders: ["src/run/auth", "src/run/residency", "src/storage/checkpoint", "src/run/telemetry", "src/run", ...base],
   },
   "src/storage/model-calls": {
     folders: ["src/run/residency", "src/storage/checkpoint", "src/run/telemetry", "src/run", ...base],
