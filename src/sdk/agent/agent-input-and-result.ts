@@ -8,6 +8,7 @@ import {
   type AgentMessage,
   type FinishReason,
   getToolCalls,
+  listTurnMessages,
   type MessageInput,
   readMessages,
   readUpdate,
@@ -37,7 +38,7 @@ export type AgentResult<Output = undefined> = Result<AgentChannels<Output>> & {
   readonly finishReason?: FinishReason;
   /** The tool calls that await approval. Absent if there are none. */
   readonly approvals?: readonly PendingApproval[];
-  /** What the model has cited since the latest user message. Absent if it cited nothing. */
+  /** What the model has cited in the latest turn. Absent if it cited nothing. */
   readonly sources?: AgentMessage["sources"];
 };
 
@@ -53,8 +54,7 @@ export function readInput(input: AgentInput): { messages: readonly (MessageInput
 
 export function toAgentResult<Output>(result: Result<AgentChannels<Output>>): AgentResult<Output> {
   const last = result.messages?.at(-1);
-  const turn = result.messages?.slice(result.messages.findLastIndex(({ role }) => role === "user") + 1) ?? [];
-  const sources = turn.flatMap((message) => message.sources ?? []);
+  const sources = listTurnMessages(result.messages ?? []).flatMap((message) => message.sources ?? []);
   const approvals = findApprovals(result.__interrupt__ ?? []);
   return {
     ...(approvals.length > 0 && { approvals }),

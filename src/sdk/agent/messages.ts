@@ -34,6 +34,8 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
   readonly warnings?: readonly SharedV4Warning[];
   /** Set on the text that a model had streamed when its run was cancelled. */
   readonly stopped?: true;
+  /** Set on a user message that steering has added to a run in progress. It continues the turn instead of starting one. */
+  readonly isSteering?: true;
   /** Set on a model response if the agent changed what it leaves out of prompts. The latest value applies. */
   readonly promptEdits?: PromptEdits;
   /** Tools that this response calls although `activeTools` excluded them. Those calls get an error result. */
@@ -140,6 +142,15 @@ export function readMessages(value: unknown): AgentMessage[] {
 export function textOf(message: AgentMessage | undefined): string {
   if (!message || message.role === "tool") return "";
   return message.content.map((part) => (part.type === "text" ? part.text : "")).join("");
+}
+
+export function startsTurn({ role, isSteering }: AgentMessage): boolean {
+  return role === "user" && !isSteering;
+}
+
+/** Returns the messages after the one that started the latest turn. */
+export function listTurnMessages(messages: readonly AgentMessage[]): readonly AgentMessage[] {
+  return messages.slice(messages.findLastIndex(startsTurn) + 1);
 }
 
 export function userMessage(text: string): AgentMessage {

@@ -3,7 +3,17 @@ import { tool as sdkTool, ToolLoopAgent } from "ai";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
-import { Agent, AgentmaticError, Command, CompiledGraph, MemorySaver, tool, workflow } from "../../../src/mod.ts";
+import {
+  Agent,
+  AgentmaticError,
+  Command,
+  CompiledGraph,
+  createReactAgent,
+  createSupervisor,
+  MemorySaver,
+  tool,
+  workflow,
+} from "../../../src/mod.ts";
 import { chatHandler, durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { type Script, scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
@@ -11,6 +21,7 @@ import { type AgentKind, agentKinds, createAgentGraph } from "../../support/agen
 import { collect } from "../../support/collect.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
+import type { Wire } from "../langgraph-api/test-cluster.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
 const thread = { threadId: "t" };
@@ -274,6 +285,54 @@ describe.each(["a checkpointer", "an app"])("a durable agent's own methods with 
     await expect(agent.generate({ ...steer, prompt: "B", onEnd() {} })).rejects.toEqual(errorWith("Unsupported"));
     const messages = [{ role: "system", content: "S" } as const, { role: "user", content: "B" } as const];
     await expect(agent.generate({ ...steer, messages })).rejects.toEqual(invalidField("whenBusy"));
+  });
+});
+
+describe("a steering message continues its turn", () => {
+  /** Sends "B" during the first call of the tool `look`, and returns the result for "A". */
+  async function steerOnce(create: (options: Wire) => Wire, script: Script, output = "found") {
+    const gate = createGate();
+    const [llm, checkpointer] = [scriptedModel(script, { by: "call" }), new MemorySaver()];
+    const execute = () => gate.wait().then(() => output);
+    const tools = [tool({ name: "look", description: "A tool.", input: z.object({}), execute })];
+    const agent = new Agent(create({ name: "chat", llm, tools, checkpointer }));
+    const first = agent.invoke("A", thread);
+    await gate.reached;
+    const second = agent.invoke("B", steer);
+    await untilStored(checkpointer, 2);
+    gate.release();
+    const [result] = await Promise.all([first, second]);
+    return { agent, llm, result };
+  }
+  const withWindow = (options: Wire) => createReactAgent({ ...options, contextWindow: { maxTokens: 1_000 } });
+
+  it("so a full context window keeps both the task and the message, until the next turn", async () => {
+    const script = [...Array(8).fill(toolCall("look")), "Done.", "Next."];
+    const { agent, llm } = await steerOnce(withWindow, script, "word ".repeat(200));
+    const prompts = promptsOf(llm).slice(1);
+    expect(prompts.at(-1)).toMatch(/^AB\.{2,6}$/);
+    for (const prompt of prompts) expect(prompt).toMatch(/^A\.*B\.*$/);
+    await agent.invoke("C ".repeat(1_800), thread);
+    expect(promptsOf(llm).at(-1)).toMatch(/^C [C ]+$/);
+  });
+
+  it("so the window shortens a large result just before it, instead of dropping that", async () => {
+    const { llm } = await steerOnce(withWindow, [toolCall("look"), "Done."], "word ".repeat(5_000));
+    expect(promptsOf(llm)).toEqual(["A", "A..B"]);
+    expect(JSON.stringify(llm.calls[1]!.prompt).length).toBeLessThan(4_000);
+  });
+
+  it("so the result has the sources from before it", async () => {
+    const source = { type: "source", sourceType: "url", id: "s", url: "https://example.test/" } as const;
+    const { result } = await steerOnce(createReactAgent, [[source, toolCall("look")] as Wire, "Done."]);
+    expect(result.sources).toEqual([source]);
+  });
+
+  it("so a supervisor is told to answer before its run reaches the step limit", async () => {
+    const agents = [createReactAgent({ name: "helper", llm: scriptedModel([]) })];
+    const script: Script = ({ prompt }) => (JSON.stringify(prompt).includes("maxRounds") ? "Done." : toolCall("look"));
+    const { llm } = await steerOnce((options) => createSupervisor({ ...options, agents, maxRounds: 2 }), script);
+    expect(llm.calls).toHaveLength(4);
   });
 });
 

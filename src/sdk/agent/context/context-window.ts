@@ -171,7 +171,7 @@ export class ContextWindow {
 
   /** Lowers the tool output limit until the latest results, which cannot be trimmed away, fit in `maxTokens`. */
   #limitToolResults(maxTokens: number): void {
-    const { messages } = this.#source;
+    const messages = this.#source.messages.filter(({ isSteering }) => !isSteering);
     const latest = messages.slice(messages.findLastIndex(({ role }) => role !== "tool") + 1);
     const tokensAt = (chars: number) => this.#countTokens(latest.map((message) => limitToolOutput(message, chars)));
     let maxChars = maxTokens * charsPerToken;

@@ -1,5 +1,5 @@
 /** Chooses the part of a conversation that fits a token budget. */
-import { type AgentMessage, userMessage } from "../messages.ts";
+import { type AgentMessage, startsTurn, userMessage } from "../messages.ts";
 import { listFiles, omittedFileNote, replaceFiles } from "../model/files/message-files.ts";
 
 export const charsPerToken = 4;
@@ -21,24 +21,24 @@ export function countMessagesToSkip(
   maxTokens: number,
   countTokens: (message: AgentMessage) => number,
 ): number {
-  const question = messages.findLastIndex(({ role }) => role === "user");
-  let tokens = question < 0 ? 0 : countTokens(messages[question]!);
+  const question = messages.findLastIndex(startsTurn);
+  const isKept = ({ role }: AgentMessage, index: number) => role === "user" && index >= question;
+  let tokens = messages.filter(isKept).reduce((sum, message) => sum + countTokens(message), 0);
   let start: number | undefined;
   for (let index = messages.length - 1; index >= 0; index--) {
     const message = messages[index]!;
-    if (index !== question) tokens += countTokens(message);
+    if (!isKept(message, index)) tokens += countTokens(message);
     if (tokens > maxTokens && start !== undefined) return start;
-    if (message.role === "user" || (message.role === "assistant" && index > question + 1)) start = index;
+    if (startsTurn(message) || (message.role === "assistant" && index > question + 1)) start = index;
   }
   return 0;
 }
 
-/** Skips leading messages. A cut inside a turn keeps the user message that started the turn. */
+/** Skips leading messages. A cut inside a turn keeps the user message that started the turn, and those that steered it. */
 export function skipMessages(messages: readonly AgentMessage[], count: number): readonly AgentMessage[] {
   if (count === 0) return messages;
-  const rest = messages.slice(count);
-  const question = messages.findLast(({ role }, index) => role === "user" && index <= count);
-  return question === undefined || question === rest[0] ? rest : [question, ...rest];
+  const question = messages.findLastIndex((message, index) => startsTurn(message) && index <= count);
+  return messages.filter(({ role }, index) => index >= count || (role === "user" && index >= question));
 }
 
 /** Adds a note on the tool calls that were skipped, because a model that does not know of a call makes it again. */

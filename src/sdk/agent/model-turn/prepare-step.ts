@@ -4,7 +4,7 @@ import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkPrice } from "../../../run/model-price.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
+import { type AgentMessage, listTurnMessages, type MessageInput, readMessages } from "../messages.ts";
 import { checkModel, type LanguageModel } from "../model/ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "../model/call-settings.ts";
 import type { ModelRequestOptions } from "../model/request-model.ts";
@@ -23,7 +23,7 @@ export type SystemPrompt = string | ((state: Conversation, context: NodeContext)
 
 /** Describes the model call that is about to be made. */
 export interface StepInfo extends Conversation {
-  /** The number of model responses since the last user message. */
+  /** The number of model responses since the last user message, not counting one that steers the run. */
   readonly stepNumber: number;
   readonly model: LanguageModel;
   readonly system: string | undefined;
@@ -80,8 +80,7 @@ export async function resolveStep(options: StepOptions, state: Conversation, con
   }
   const step = { target: options, system, messages };
   if (!prepareStep) return step;
-  const turn = messages.slice(messages.findLastIndex(({ role }) => role === "user") + 1);
-  const stepNumber = turn.filter(({ role }) => role === "assistant").length;
+  const stepNumber = listTurnMessages(messages).filter(({ role }) => role === "assistant").length;
   const usage = currentUsage(state.usage, context);
   const overrides = await prepareStep({ messages, usage, stepNumber, model, system }, context);
   return overrides === undefined ? step : applyOverrides(step, overrides);

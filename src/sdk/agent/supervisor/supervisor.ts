@@ -14,7 +14,13 @@ import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
 import { describeAgent } from "../describe-agent.ts";
-import { type AgentMessage, createConversationChannel, getToolCalls, type MessagesUpdate } from "../messages.ts";
+import {
+  type AgentMessage,
+  createConversationChannel,
+  getToolCalls,
+  listTurnMessages,
+  type MessagesUpdate,
+} from "../messages.ts";
 import type { AgentGraphInput } from "../model-message-types.ts";
 import {
   agentOptionHints,
@@ -51,7 +57,7 @@ export interface SupervisorOptions extends StateGraphCompileOptions, ModelSettin
    * supervisor again, though two levels are always allowed. Default 3.
    */
   maxDepth?: number;
-  /** The maximum rounds of delegation or tool calls since the last user message. Default 10. */
+  /** The maximum rounds of delegation or tool calls in one turn. Default 10. */
   maxRounds?: number;
   /** The maximum supersteps per run. Each round takes two. Defaults to enough for `maxRounds`. */
   maxSteps?: number;
@@ -186,10 +192,9 @@ function routeAssignments(
   });
 }
 
-/** Counts the responses with tool calls since the last user message. */
+/** Counts the turn's responses with tool calls. A steering message adds no rounds, because the run's `maxSteps` has no room for them. */
 function countRounds(messages: readonly AgentMessage[]): number {
-  const from = messages.findLastIndex(({ role }) => role === "user");
-  return messages.slice(from + 1).filter((message) => getToolCalls(message).length > 0).length;
+  return listTurnMessages(messages).filter((message) => getToolCalls(message).length > 0).length;
 }
 
 /**

@@ -43,6 +43,15 @@ describeSituations({
   "so it is in a stream": deliversOnce({ streams: true }),
   "so it is if prepareStep rewrites the prompt": deliversOnce({ settings: { prepareStep } }),
 
+  "a steering message does not restart stepNumber": {
+    except,
+    async check(agent) {
+      const numbers = new Set<number>();
+      await steerAndCrash(agent, { settings: { prepareStep: ({ stepNumber }: Wire) => void numbers.add(stepNumber) } });
+      expect([...numbers]).toEqual([0, 1, 2]);
+    },
+  },
+
   "steering is refused without a stored conversation": {
     except: { builder: "it stores one", durable: "it stores one" },
     async check(agent) {
