@@ -183,3 +183,19 @@ it("needs no sign of life from a connected worker before a new message stops its
   expect(await isAnswerInterrupted({ ...thread, saver }, threadId)).toBe(false);
   expect(getRun).not.toHaveBeenCalled();
 });
+
+it.each([
+  { agoMs: 1_000, commits: 1, waits: true },
+  { agoMs: 60_000, commits: 0, waits: true },
+  { agoMs: 60_000, commits: 1, waits: false },
+])("a message $agoMs ms and $commits commits after a hand-off waits: $waits", async ({ agoMs, commits, waits }) => {
+  const requested = Promise.withResolvers<void>();
+  const t = await setUp(() => new Promise<never>(() => requested.resolve()));
+  await t.start("Go");
+  await requested.promise;
+  const [run] = await t.saver.listRuns({ threadId, limit: 1 });
+  const history = [{ attempt: 1, worker: "lost", reason: "recovered", atMs: Date.now() - agoMs }];
+  const recovered = { ...run, state: { ...run!.state, attempt: 2, claimSeq: run!.headSeq - commits, history } };
+  const saver = { listRuns: async () => [recovered] } as never;
+  expect(await isAnswerInterrupted({ ...(await t.graph.openThread(threadId)), saver }, threadId)).toBe(waits);
+});
