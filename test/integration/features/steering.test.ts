@@ -186,6 +186,18 @@ describe.each(agentKinds)("a %s agent", (kind) => {
     expect(t.llm.calls).toHaveLength(3);
   });
 
+  it("keeps both the task and the message once the provider finds the prompt too long", async () => {
+    let answered = 0;
+    const t = await setUp(kind, "in process", ({ prompt }) => {
+      if (prompt.length > 8) throw Object.assign(new Error("prompt is too long"), { statusCode: 400 });
+      return ++answered < 8 ? toolCall("look") : "Done.";
+    });
+    const [, second] = [await t.begin(), await t.send("B")];
+    t.release();
+    expect((await second.outcome).text).toBe("Done.");
+    for (const prompt of t.prompts().slice(1)) expect(prompt).toMatch(/^A\.*B\.*$/);
+  });
+
   it("answers a message in the next run after a cancellation", async () => {
     const t = await setUp(kind, "on workers", [toolCall("look"), "Done."]);
     const [, second] = [await t.begin(), await t.send("B")];

@@ -96,12 +96,20 @@ export class PromptRepair {
   /** Edits refer to messages by ID. The SDK's have none, so their content and its number of repetitions identify them. */
   #identify(prompt: Prompt): AgentMessage[] {
     const counts = new Map<string, number>();
-    const { promptEdits } = this.#recorder;
+    const { promptEdits, steeringCount } = this.#recorder;
+    const steering = prompt
+      .filter(({ role }) => role === "user")
+      .toReversed()
+      .slice(0, steeringCount);
     return prompt.flatMap((message) => {
       if (message.role === "system") return [];
       const key = hash(JSON.stringify(message.content, summarizeValue));
       counts.set(key, (counts.get(key) ?? 0) + 1);
-      return { ...message, id: `${key}/${counts.get(key)}`, ...(promptEdits && { promptEdits }) };
+      const marks = {
+        ...(promptEdits && { promptEdits }),
+        ...(steering.includes(message) && { isSteering: true as const }),
+      };
+      return { ...message, id: `${key}/${counts.get(key)}`, ...marks };
     });
   }
 
