@@ -3,7 +3,6 @@
 import type { Channel, StateOf } from "../../../engine/graph/state/channels.ts";
 import type { AgentChannels } from "../../agent/react-agent.ts";
 import type { Fields } from "./fields.ts";
-import type { RecordedPart, ResultProgress } from "./result-parts.ts";
 
 /** The stored parameters of a `generate` or `stream` call. */
 export interface CallRequest {
@@ -83,3 +82,19 @@ export type DurableChannels = Omit<AgentChannels, "output"> & {
 };
 
 export type DurableState = StateOf<DurableChannels>;
+
+/** How much of a call's result its records hold. */
+export interface ResultProgress {
+  /** The approximate length of all outcomes. */
+  readonly chars: number;
+  readonly parts: number;
+  readonly steps: number;
+  readonly responseMessages: number;
+}
+
+/** The fields of a `StepRecord` that hold a part. */
+export interface RecordedPart {
+  readonly outcomes: unknown;
+  /** Present if `outcomes` has a part under `resultPartKey`. It counts the call's parts from 0. */
+  readonly partNumber?: number;
+}

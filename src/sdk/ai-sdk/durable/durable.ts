@@ -59,7 +59,7 @@ export interface DurableOptions<CallOptions = never>
   /** Identifies the agent in workers, run records and spans. */
   name: string;
   /** Returns further tools for each run, such as those of its user's MCP servers. */
-  tools?: RunTools<ToolSet>;
+  tools?: RunTools<Readonly<Record<string, object>>>;
 }
 
 /** The agent's `stopWhen` limits a call. This only ends a loop that would never stop. */
@@ -103,7 +103,7 @@ export function durable<Source extends AgentShape & { readonly settings: object 
   warnAboutRebuilds(options.name);
   const { settings } = source;
   if (runTools !== undefined) checkFunction(runTools, "tools");
-  const loadAgent = runTools && shareRunTools(runTools, (tools) => addTools(source, tools));
+  const loadAgent = runTools && shareRunTools(runTools, (tools) => addTools(source, tools as ToolSet));
   const { plan } = new StateGraph(createChannels() as DurableChannels)
     .addNode("agent", async (state, context) =>
       runAgentStep(loadAgent ? await loadAgent(context) : source, { llmRegion, price, budget }, state, context),

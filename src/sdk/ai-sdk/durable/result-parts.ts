@@ -3,6 +3,7 @@
  * each step's record takes what that step has added to the result, and the final value has only the rest.
  */
 import { AgentmaticError } from "../../../errors.ts";
+import type { RecordedPart, ResultProgress } from "./agent-state.ts";
 import type { CallResult } from "./call-protocol.ts";
 import type { Fields } from "./fields.ts";
 import { omitLocalFields } from "./local-fields.ts";
@@ -10,22 +11,6 @@ import { countChars, expandRepeats, shareRepeats } from "./shared-values.ts";
 import { toStored } from "./stored-values.ts";
 
 type ResultLists = Pick<CallResult, "steps" | "responseMessages">;
-
-/** How much of a call's result its records hold. */
-export interface ResultProgress {
-  /** The approximate length of all outcomes. */
-  readonly chars: number;
-  readonly parts: number;
-  readonly steps: number;
-  readonly responseMessages: number;
-}
-
-/** The fields of a `StepRecord` that hold a part. */
-export interface RecordedPart {
-  readonly outcomes: unknown;
-  /** Present if `outcomes` has a part under `resultPartKey`. It counts the call's parts from 0. */
-  readonly partNumber?: number;
-}
 
 /** A part is stored among the outcomes, so that it shares the tools' outputs with them. */
 export const resultPartKey = "result";
