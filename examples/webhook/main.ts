@@ -9,7 +9,7 @@ async function send(
   type: string,
   data: object,
   id: string = crypto.randomUUID(),
-  signWith = secret,
+  signWith: string = secret,
 ): Promise<Response> {
   const [body, sentAt] = [JSON.stringify({ id, type, account: "acme", data }), String(Date.now())];
   const headers = { "x-sent-at": sentAt, "x-signature": sign(signWith, sentAt, body) };

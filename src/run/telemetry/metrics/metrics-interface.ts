@@ -16,8 +16,9 @@ export interface Metrics {
 
 export const noMetrics: Metrics = { add() {}, gauge() {}, observe() {} };
 
-// Stored on globalThis so that two copies of this package in one process share the recorder.
-const key = Symbol.for("agentmatic.metrics");
+// Stored on globalThis so that two copies of this package in one process share the recorder. A recorder knows only its own
+// metrics, so the key changes with their names.
+const key = Symbol.for("agentmatic.metrics.v2");
 const globals = globalThis as { [key]?: Metrics };
 
 /** Sets the metrics recorder for the coordinators in this process. */
