@@ -62,6 +62,14 @@ export class CommitCompleter implements CommitHooks {
     return this.#assignment.resume !== undefined && !this.#isAccepted && isAnswerRejection(error);
   }
 
+  /** A runtime whose checkpoints do not show a pause calls this beside its first reads, so that its first commit need not wait. */
+  async lookForPause(): Promise<void> {
+    if (!this.mayReplacePause) return;
+    const { saver, ports, record } = this.#run;
+    // No other run can pause while this one holds the thread.
+    if (!(await callStore(ports, () => readPausedRun(saver, record.spec.threadId)))) this.mayReplacePause = false;
+  }
+
   complete(commit: Commit): Commit | Promise<Commit> {
     if (commit.checkpoint?.ns !== "" && !commit.finish) return commit;
     const { request } = this.#assignment;

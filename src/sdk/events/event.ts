@@ -24,6 +24,8 @@ export interface WorkflowEvent<Input = unknown, Data = Input> extends Workflow<I
  * @throws `InvalidArgument` if the name, the schema or an option is invalid.
  * @example
  * ```ts
+ * import { event } from "agentmatic";
+ *
  * const purchased = event("purchased", z.object({ session: z.string() }));
  * const receipt = workflow({ name: "receipt", on: purchased }, (data, ctx) => ctx.task("send", () => data.session));
  * const app = createApp({ graphs: { purchased, receipt } });
