@@ -96,7 +96,7 @@ export class SignalAdmission {
     }
   }
 
-  /** Tells whoever frees the run's key to read its mail first. Returns false if the record has changed. */
+  /** Tells the process that frees the run's key to read its mail first. Returns false if the record has changed. */
   async #noteSignal(run: RunRecord): Promise<boolean> {
     if (noteOf(run.state).passesSignals) return true;
     const state = addNote(run, { passesSignals: true }, this.#host.ports.clock.wallMs());
