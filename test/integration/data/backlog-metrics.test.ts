@@ -20,9 +20,9 @@ const stores = {
 test.each(Object.entries(stores))(
   "on %s",
   async (name, open) => {
-    // The apps of one process share their counters.
-    const sync = workflow({ name: "sync", concurrency: 1 }, (_: number, ctx) => ctx.interrupt("Go?"));
-    const billing = workflow(`billing-${name}`, () => Promise.reject(new Error("down")));
+    // The apps of one process share their counters, so no other test may use these names.
+    const sync = workflow({ name: `backlog-sync-${name}`, concurrency: 1 }, (_: number, ctx) => ctx.interrupt("Go?"));
+    const billing = workflow(`backlog-billing-${name}`, () => Promise.reject(new Error("down")));
     await using app = createApp({ graphs: { sync, billing }, store: await open(), logger: { log() {} } });
     await app.start();
     for (const n of [1, 2, 3]) await app.graphs.sync.submit(n);
@@ -30,12 +30,12 @@ test.each(Object.entries(stores))(
     await app.runs.wait((await app.graphs.billing.submit({})).id);
     const handler = app.handler({ access: "open" });
     const wanted = [
-      new RegExp(`^agentmatic_runs_total\\{status="failed",graph="billing-${name}"\\} 1$`, "m"),
-      /^agentmatic_runs_total\{status="failed",graph="sync"\} 0$/m,
-      new RegExp(`^agentmatic_run_duration_seconds_count\\{graph="billing-${name}"\\} 1$`, "m"),
-      /^agentmatic_backlog_runs\{graph="sync"\} 2$/m,
-      new RegExp(`^agentmatic_backlog_runs\\{graph="billing-${name}"\\} 0$`, "m"),
-      /^agentmatic_backlog_age_seconds\{graph="sync"\} (?!0$)[\d.]+$/m,
+      new RegExp(`^agentmatic_runs_total\\{status="failed",graph="backlog-billing-${name}"\\} 1$`, "m"),
+      new RegExp(`^agentmatic_runs_total\\{status="failed",graph="backlog-sync-${name}"\\} 0$`, "m"),
+      new RegExp(`^agentmatic_run_duration_seconds_count\\{graph="backlog-billing-${name}"\\} 1$`, "m"),
+      new RegExp(`^agentmatic_backlog_runs\\{graph="backlog-sync-${name}"\\} 2$`, "m"),
+      new RegExp(`^agentmatic_backlog_runs\\{graph="backlog-billing-${name}"\\} 0$`, "m"),
+      new RegExp(`^agentmatic_backlog_age_seconds\\{graph="backlog-sync-${name}"\\} (?!0$)[\\d.]+$`, "m"),
     ];
     const scrape = async () => await (await handler(new Request("http://localhost/metrics"))).text();
     await expect
