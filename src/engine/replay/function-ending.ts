@@ -10,7 +10,7 @@ import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { inOwnTick } from "../scope/ticks.ts";
 import { type Call, isLoser, isNeeded } from "./call.ts";
 import { isFailure, isRefusal } from "./call-failures.ts";
-import { isDropped, isPause } from "./dropped-calls.ts";
+import { findUnwinding, isDropped, isPause, isQuestion, noteUnwinding } from "./dropped-calls.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
 import { isSleep } from "./identity/call-names.ts";
@@ -20,6 +20,8 @@ import { RefusedCalls } from "./refused-calls.ts";
 
 /** How long a branch in plain I/O may take to reach the interrupts whose answers seem unused. */
 const lateBranchMs = 5_000;
+/** How long running tasks may keep a question back before the function's dropped calls throw. */
+const unwindAfterMs = 60_000;
 
 export class FunctionEnding {
   readonly #kernel: KernelState;
@@ -31,6 +33,8 @@ export class FunctionEnding {
   #onEnded: ((outcome: Outcome) => void) | undefined;
   #onCallRefused: (() => void) | undefined;
   #cancelFailureWatch: (() => void) | undefined;
+  /** The calls that have been dropped while a question waits for running tasks. */
+  #unwindable: { readonly calls: Call[]; readonly cancel: () => void } | undefined;
   /** A closed function is `finishing` once its calls have ended, and `ended` once its final outcome has been passed on. */
   #phase: "running" | "finishing" | "ended" = "running";
   #isHandingOff = false;
@@ -152,7 +156,8 @@ export class FunctionEnding {
   /** Call this when the function makes a call. Returns false if it is closed. */
   admitsCall(): boolean {
     this.#checkCutOff();
-    if (this.isStopped) this.close({ thrown: this.stopReason });
+    const forced = this.isStopped ? { thrown: this.stopReason } : findUnwinding(this.#kernel.attempt);
+    if (forced) this.close(forced);
     if (!this.#outcome && this.#kernel.unawaited?.admitsCall !== false) return true;
     this.#refused.add();
     if (!this.#outcome) return false;
@@ -244,11 +249,27 @@ export class FunctionEnding {
   /** Rejects the call unless it is dropped. A task that awaits it is closed too, or it could catch the error and store a wrong result. */
   rejectAsClosed(call: Call): void {
     call.isDropped = isDropped(this.#kernel, call, this.thrown, this.#isHandingOff);
-    if (call.isDropped) return;
+    if (call.isDropped) {
+      this.#unwindLater(call);
+      return;
+    }
     const error = this.closedError;
     for (const task of call.awaitingTasks ?? []) this.#endingOf(task).close({ thrown: error });
     call.awaited?.delete(call.promise);
     call.promise.reject(error);
+  }
+
+  #unwindLater(call: Call): void {
+    const { attempt, open } = this.#kernel;
+    if (this.#phase !== "running" || open.running.size === 0 || !isQuestion(this.thrown)) return;
+    const unwind = () => {
+      if (this.#phase !== "running" || this.isStopped) return;
+      noteUnwinding(attempt, this.closedError);
+      for (const each of this.#unwindable!.calls) if (isNeeded(each)) this.rejectAsClosed(each);
+    };
+    const { timers } = attempt.options.scope.ports;
+    this.#unwindable ??= { calls: [], cancel: timers.after(unwindAfterMs, () => inOwnTick(unwind)) };
+    this.#unwindable.calls.push(call);
   }
 
   /** Passes on the outcome of the closed function, unless it must still wait for a call. */
@@ -257,6 +278,7 @@ export class FunctionEnding {
     if (this.#phase !== "running" || (this.hasThrown ? this.#hasRunningCalls : this.#mustOutlastReturn)) return;
     this.#phase = "finishing";
     this.#cancelFailureWatch?.();
+    this.#unwindable?.cancel();
     const end = (outcome: Outcome) => {
       this.#phase = "ended";
       this.#kernel.unawaited?.stopWatching();

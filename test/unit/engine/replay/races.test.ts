@@ -92,6 +92,12 @@ async function startFlow(program: (ctx: NodeRunContext, site: Site) => unknown):
 }
 
 const resultOf = (site: Site) => site.ports.settle(site.run("r").result(), { limitMs: 2 * dayMs });
+async function answer(site: Site, value: string): Promise<void> {
+  const { status, interrupts } = await site.get("r");
+  expect(status).toBe("interrupted");
+  await site.act(site.run("r").answer(interrupts.find((each) => String(each.value).endsWith("?"))!.id, value));
+}
+
 const warningsOf = ({ ports }: Site) => ports.lines.flatMap(({ level, message }) => (level === "warn" ? message : []));
 
 describe("a loser that hangs", () => {
@@ -107,6 +113,24 @@ describe("a loser that hangs", () => {
 
   test.each(races)("does not delay the return: %s", async (_, race) => {
     expect(await new TestThread().run(async (ctx) => (await race(ctx)) ?? "list price")).toBe("list price");
+  });
+
+  const quote = async (ctx: NodeRunContext) => await ctx.task("quote", () => resolveAfter(ctx, 100, "quoted"));
+  const lateSecondStep = async (ctx: NodeRunContext) => [
+    await ctx.task("load", () => resolveAfter(ctx, 200, 1)),
+    await hang(ctx),
+  ];
+  test.each<[string, (ctx: NodeRunContext) => Promise<unknown>[]]>([
+    ["before the winner", (ctx) => [inTwoSteps(ctx), quote(ctx)]],
+    ["after the winner", (ctx) => [quote(ctx), inTwoSteps(ctx), timer(ctx)]],
+    ["beside a task", (ctx) => [inTwoSteps(ctx), ctx.task("quote", () => resolveAfter(ctx, 100, "quoted"))]],
+    ["that hangs after the win", (ctx) => [quote(ctx), lateSecondStep(ctx)]],
+  ])("does not delay the return if a task has won: an async function %s", async (_, members) => {
+    const program: Program = async (ctx) => {
+      const winner = await Promise.race(members(ctx));
+      return await ctx.task("save", () => resolveAfter(ctx, 500, winner));
+    };
+    expect(await new TestThread().run(program)).toBe("quoted");
   });
 
   test.each(races)("does not block a later signal: %s", async (_, race) => {
@@ -220,6 +244,45 @@ describe("the winner of a race with a timer", () => {
     await expect(thread.run(program)).rejects.toThrow("late");
     expect([await thread.run(program, null), thread.effects]).toEqual(["ask", ["ask"]]);
   });
+});
+
+test.each([
+  ["rerun", "hangs", "quoted"],
+  ["rerun", "ends late", "quoted"],
+  ["keep", "ends late", "late"],
+] as const)("a retry with siblings %s from a task that has lost to a timer and %s", async (siblings, kind, winner) => {
+  let isDown = true;
+  const site = await startFlow(async (ctx) => {
+    const latencyMs = isDown ? { hangs: dayMs, "ends late": 400 }[kind] : 10;
+    const asking = ctx.task("ask", () => resolveAfter(ctx, latencyMs, "quoted"));
+    const first = await Promise.race([asking, resolveAfter(ctx, 300, "late")]);
+    const told = await ctx.task("tell", () => first);
+    await ctx.task("book", () => resolveAfter(ctx, 500, 0).then(() => isDown && Promise.reject(new Error("down"))));
+    return [first, told];
+  });
+  await expect(resultOf(site)).rejects.toThrow("down");
+  isDown = false;
+  const options = { from: { name: "ask" }, siblings };
+  const { confirm } = await site.act(site.run("r").previewRetry(options));
+  await site.act(site.run("r").retry({ ...options, confirm }));
+  expect(await resultOf(site)).toEqual([winner, winner]);
+});
+
+test.each<[string, (approved: Promise<unknown>, ctx: NodeRunContext) => unknown]>([
+  ["passes the pause on", (approved) => approved],
+  ["has a fallback", (approved) => approved.catch(() => "nobody")],
+  ["has a fallback task", (approved, ctx) => approved.catch(() => ctx.task("default", () => "nobody"))],
+  ["wraps errors", (approved) => approved.catch(() => Promise.reject(new Error("unapproved")))],
+])("a question pauses the run beside a task that awaits an outer signal through a helper and %s", async (_, read) => {
+  const site = await startFlow((ctx) => {
+    const approved = (async () => await ctx.waitForSignal("ok"))();
+    const ask = async () => (await ctx.task("load", () => resolveAfter(ctx, 10, 0))) || ctx.interrupt("size?");
+    return Promise.all([ctx.task("ship", async () => `shipped by ${await read(approved, ctx)}`), ask()]);
+  });
+  await site.ports.advance(60_000);
+  await answer(site, "large");
+  await site.signal("r", "ok", "ada");
+  expect(await resultOf(site)).toEqual(["shipped by ada", "large"]);
 });
 
 test("a task that awaits an outer signal through a helper gets it", async () => {
