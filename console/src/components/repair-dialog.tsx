@@ -10,8 +10,13 @@ import {
   type RepairSummary,
   summarizeRepairs,
 } from "../../../src/run/api/summarize-repairs.ts";
-import { findAllRuns, maxSelectedRuns, type Progress, type RunSearch } from "../api/bulk-actions.ts";
-import type { Run } from "../api/messages.ts";
+import {
+  maxSelectedRuns,
+  type Progress,
+  type RunSearch,
+  type RunSelection,
+  selectAllRuns,
+} from "../api/bulk-actions.ts";
 import { postOutcome } from "../api/outcomes.ts";
 import { applyRepair, type ConsolePlan, planRepair, type RepairAction } from "../api/repair-plan.ts";
 import { formatCount, sumOf, withLocalTimes } from "../format.ts";
@@ -21,7 +26,7 @@ import { ErrorNotice, Notice } from "./notice.tsx";
 import { SiblingChoice } from "./retry-preview.tsx";
 
 /** The runs themselves, or a search for them with a line that describes it. */
-export type RepairSubject = { readonly runs: readonly Run[] } | { readonly search: RunSearch; readonly label: string };
+export type RepairSubject = RunSelection | { readonly search: RunSearch; readonly label: string };
 
 export const repairWords = {
   retry: { verb: "Retry", past: "Retried", text: "A retry continues from the failure, and keeps the work before it." },
@@ -53,9 +58,9 @@ export function RepairDialog({ action, subject, onDone }: Props): ReactNode {
     queryKey: ["repair-plan", useId(), choices],
     queryFn: async ({ signal }) => {
       const progress = { signal, report: (done: number, total = 0) => setPreviewed({ done, total }) };
-      const runs = "runs" in subject ? subject.runs : await findAllRuns(subject.search, progress);
-      const plan = await planRepair(runs, { action, ...choices }, progress);
-      return { plan, summary: summarizeRepairs(plan.runs), found: runs.length };
+      const selection = "runs" in subject ? subject : await selectAllRuns(subject.search, progress);
+      const plan = await planRepair(selection, { action, ...choices }, progress);
+      return { plan, summary: summarizeRepairs(plan.runs), found: selection.runs.length };
     },
     staleTime: "static",
     gcTime: 0,
@@ -63,7 +68,11 @@ export function RepairDialog({ action, subject, onDone }: Props): ReactNode {
   });
   const { plan, summary, found } = query.data ?? {};
   const { verb, text } = repairWords[action];
-  const label = summary ? `${verb} ${formatCount(summary.count, "run")}` : verb;
+  // The selected runs may all have ended since, and passed their work on.
+  const hasOnlySuccessors = summary?.count === 0 && plan?.successors !== undefined;
+  const label = summary
+    ? `${verb} ${hasOnlySuccessors ? "their successors" : formatCount(summary.count, "run")}`
+    : verb;
   const isSkipped = (reason: string) => summary?.skipped.some((group) => group.reason === reason);
   const apply = async (_fields: unknown, progress: Progress) => {
     const outcomes = await applyRepair(plan!, progress).catch((error: unknown) => {
@@ -94,11 +103,12 @@ export function RepairDialog({ action, subject, onDone }: Props): ReactNode {
           ? "danger"
           : "primary"
       }
-      disabled={!summary?.count}
+      disabled={!summary?.count && !hasOnlySuccessors}
       action={apply}
     >
       {"label" in subject && <p className="mono two-lines verbatim">{subject.label}</p>}
       <p>{text}</p>
+      {plan?.successors && <p>The runs that they submit to carry on their work are cancelled too.</p>}
       <ErrorNotice error={query.error} />
       {query.isPending && (
         <p className="muted" role="status">

@@ -2,7 +2,7 @@
 import { type ErrorValue, errorCodes } from "../../errors.ts";
 import type { ConfirmedRepairOptions, RepairOptions, RepairPreview, RepairResult } from "./repair-api.ts";
 import type { RunView } from "./run-response-types.ts";
-import type { SuccessorFilter } from "./successor-filter.ts";
+import { isUnfinishedStatus, type Successors } from "./successor-filter.ts";
 
 /** What the planner reads of a run. */
 export interface RepairSubject extends Pick<RunView, "runId" | "status" | "createdAtMs" | "parentRunId"> {
@@ -28,7 +28,7 @@ export interface RepairPlan<Run = RunView> {
   readonly options: RepairOptions;
   readonly runs: readonly PlannedRepair<Run>[];
   /** Set for a cancellation by filter, which also cancels the matching descendants of its runs, and of those that ended during the search. */
-  readonly successors?: { readonly filter: SuccessorFilter; readonly endedRunIds: readonly string[] } | undefined;
+  readonly successors?: Successors | undefined;
 }
 
 export interface PlannedRepair<Run = RunView> extends RepairPreview {
@@ -116,8 +116,10 @@ export async function applyRepairPlan<Run extends RepairSubject>(
   });
   if (!successors) return outcomes;
   // This is a pass of its own, so that a run which descends from another of the plan is reported as cancelled by its own call.
-  const stopped = runs.filter(({ skipped }) => !skipped || skipped.reason === "ended").map(({ runId }) => runId);
-  const lanes = [...stopped, ...successors.endedRunIds].map((runId) => [runId]);
+  const stopped = runs.filter(
+    ({ skipped, run }) => !skipped || (skipped.reason === "ended" && isUnfinishedStatus(run.status)),
+  );
+  const lanes = [...stopped.map(({ runId }) => runId), ...successors.endedRunIds].map((runId) => [runId]);
   const request = { action: "cancel", confirm: "", successors: successors.filter } as const;
   await mapLanes([lanes], { signal: progress.signal }, (runId) =>
     client.repair(runId, request).catch(client.toRefusal),

@@ -14,7 +14,7 @@ import {
   type RepairProgress,
 } from "./repair-planner.ts";
 import type { RunsApi, RunView } from "./runs-api.ts";
-import { toSuccessorFilter } from "./successor-filter.ts";
+import { findSuccessors } from "./successor-filter.ts";
 import type { SearchRunsRequest } from "./thread-search-and-store-api.ts";
 
 export interface RepairRequest extends RepairPlanOptions {
@@ -30,8 +30,6 @@ export interface RepairRequest extends RepairPlanOptions {
 }
 
 const pageSize = 200;
-/** The store's clock may be behind this process's by this much. */
-const clockMarginMs = 2_000;
 const fatalCodes: readonly ErrorCode[] = [
   "Unavailable",
   "DeadlineExceeded",
@@ -83,19 +81,19 @@ export async function previewRepairs(
   checkFilters(where);
   const api = withMiddleware(runs, {});
   const { errorCodes, statuses = defaultStatuses(options.action, where), ...filters } = where;
-  const endedSinceMs = Math.floor(systemPorts.clock.wallMs()) - clockMarginMs;
+  const searchedAtMs = systemPorts.clock.wallMs();
   const found = (await searchAll(api, { ...filters, statuses }, progress)).filter(
     (run) => !errorCodes || errorCodes.some((code) => code === run.error?.code),
   );
-  const filter = options.action === "cancel" && !errorCodes && toSuccessorFilter({ ...filters, statuses });
-  // A search omits a run that ends meanwhile, and may be too early for its successor. A large store without an index refuses this one.
-  const ended = filter
-    ? await searchAll(api, { ...filters, endedSinceMs }, progress).catch((thrown: unknown) =>
-        AgentmaticError.is(thrown, "FailedPrecondition") ? [] : Promise.reject(thrown),
-      )
-    : [];
+  // A large store without an index refuses a search for ended runs.
+  const findEnded = (changes: SearchRunsRequest) =>
+    searchAll(api, { ...filters, ...changes }, progress).catch((thrown: unknown) =>
+      AgentmaticError.is(thrown, "FailedPrecondition") ? [] : Promise.reject(thrown),
+    );
+  const hasSuccessors = options.action === "cancel" && !errorCodes;
+  const successors = hasSuccessors && (await findSuccessors({ ...filters, statuses }, searchedAtMs, findEnded));
   const plan = await planRepairs(toRepairClient(runs, progress), found.reverse(), options, progress);
-  return filter ? { ...plan, successors: { filter, endedRunIds: ended.map(({ runId }) => runId) } } : plan;
+  return successors ? { ...plan, successors } : plan;
 }
 
 /** Returns the statuses that a repair selects if its filters name none. */
