@@ -55,7 +55,8 @@ export class StallWatch {
     const [activity, nowMs] = [this.#activity, this.#nowMs];
     if (this.#ending.isStopped || !position.isInPast) return;
     if (!open.isIdle || open.waitingForChild.size > 0 || !this.#kernel.isNextCallFromTick) this.#activeMs = nowMs;
-    if (activity.runningTaskCount > 0 || activity.progressCount !== this.#progressCount) this.#progressMs = nowMs;
+    if (activity.hasTaskAhead(this.#activeMs) || activity.progressCount !== this.#progressCount)
+      this.#progressMs = nowMs;
     this.#progressCount = activity.progressCount;
     const stalledMs = nowMs - this.#activeMs;
     if (stalledMs >= warnAfterMs && !this.#hasWarned) {
