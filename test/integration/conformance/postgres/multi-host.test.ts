@@ -167,7 +167,8 @@ test("closes unresponsive connections, including the listener's", async () => {
   await using network = await PostgresProxy.to(fixture.url);
   const connect = vi.spyOn(Socket.prototype, "connect");
   onTestFinished(() => connect.mockRestore());
-  const saver = await fixture.saver({ url: network.url, statementTimeoutMs: 200 });
+  // A new listener announces itself through the pool. While that is in flight, a larger pool would give members() a fresh connection.
+  const saver = await fixture.saver({ url: network.url, statementTimeoutMs: 200, connections: 1 });
   saver.releases?.listen(() => {});
   const port = Number(new URL(network.url).port);
   const open = () =>
