@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { createDataDirectory } from "./data-directory.ts";
 import { freePort } from "./free-port.ts";
 import { type Account, findAccount, findBinaries, type PostgresTool, reachableBinaries } from "./postgres-binaries.ts";
+import { isLong } from "./seed.ts";
 
 const maxPortAttempts = 5;
 const startTimeoutMs = 30_000;
@@ -75,6 +76,9 @@ function listen(bin: string, account: Account | undefined, port: number): Promis
     unix_socket_directories: "",
     max_connections: 300,
     fsync: "on",
+    // Autovacuum visits every database once a minute, for 11 ms of CPU, and the shared server keeps hundreds until the run ends.
+    // Benchmarks and long runs have tables that live long enough to need it.
+    autovacuum: process.env.VITEST !== undefined && !isLong ? "off" : "on",
   };
   const flags = Object.entries(settings).flatMap(([name, value]) => ["-c", `${name}=${value}`]);
   const child = spawn(join(bin, "postgres"), ["-D", data, ...flags], {
