@@ -71,6 +71,23 @@ describe("the next run of a key", () => {
   });
 });
 
+it("accepts the submission of a holder's descendant although the line is full", async () => {
+  const { start, ports } = createDeployment();
+  const log: string[] = [];
+  const relay = workflow("relay", async (depth: number, ctx): Promise<void> => {
+    await (depth > 0 ? ctx.runChild(relay, depth - 1) : ctx.submit(job, "submitted"));
+  });
+  const concurrency = { limit: 1, maxWaiting: 1 };
+  const job = workflow({ name: "job", concurrency }, async (id: string, ctx): Promise<void> => {
+    if (id === "holder") await ctx.sleep(2_000).then(() => ctx.runChild(relay, 1));
+    await ctx.task("end", () => void log.push(id));
+  });
+  const { graphs } = await start({ job, relay });
+  for (const id of ["holder", "waiting"]) await ports.settle(graphs.job.submit(id));
+  await ports.advance(30_000);
+  expect(log).toEqual(["holder", "waiting", "submitted"]);
+});
+
 it("lets the holders' children start after a deploy has lowered their limit", async () => {
   const { start, ports } = createDeployment();
   const define = (limit: number) => {
