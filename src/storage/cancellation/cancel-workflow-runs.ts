@@ -1,6 +1,6 @@
 /** Cancels the runs of a workflow in one tenant and zone, for `cancel({ key })` and `cancelOn`. */
 
-import { isSelected, toCancellationTerms } from "../../run/cancellation-terms.ts";
+import { isSelected, toCancellationTerms, toExclusionTerm } from "../../run/cancellation-terms.ts";
 import { zoned } from "../../run/ids.ts";
 import { tenantOf } from "../../run/owner.ts";
 import { keyLineId } from "../../run/run-places.ts";
@@ -28,6 +28,8 @@ export interface WorkflowCancellation extends WorkflowSelection {
   readonly preview: string | undefined;
   /** The event that asks for the cancellation. It spares the runs that were accepted later, unless they descend from an earlier one. */
   readonly event?: RunSpec;
+  /** The run that the event will start, if the workflow has a `runId`. If it exists, the event is a repetition and cancels nothing. */
+  readonly declaredRunId?: string | undefined;
 }
 
 type StatusFilter = Pick<SearchQuery<RunStatus>, "statuses" | "endedSinceMs">;
@@ -39,10 +41,15 @@ const pageSize = 1_000;
 
 /** Resolves with the IDs of the cancelled runs, oldest first. */
 export async function cancelWorkflowRuns(host: CancellationHost, request: WorkflowCancellation): Promise<string[]> {
-  const { graph, keyAddress, events, zone, tenant, preview, event } = request;
+  const { graph, keyAddress, events, zone, tenant, preview, event, declaredRunId } = request;
   const store = storeOf<Saver>(host.saver, zoned(zone, graph));
   const line = keyAddress && keyLineId(keyAddress, preview);
   const terms = toCancellationTerms({ graph, tenant: tenant ?? "", preview: preview ?? "", line });
+  if (declaredRunId) {
+    if (await store.getRun(declaredRunId, { omitInput: true })) return [];
+    // Another copy of the event may start the run meanwhile.
+    terms.push(toExclusionTerm(declaredRunId));
+  }
   const sinceMs = Math.max(0, Math.floor(event?.createdAtMs ?? host.ports.clock.wallMs()) - clockMarginMs);
   const isEarlier = ({ spec }: RunRecord) => !event || isAcceptedBefore(spec, event);
   /** Returns the run itself or its nearest ancestor that is selected and was accepted in time. */
