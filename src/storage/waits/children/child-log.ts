@@ -83,7 +83,7 @@ export class ChildLog {
   #isObsolete = false;
   #payloadCalls = 0;
   #openedMs = 0;
-  #batch: { readonly entries: LogEntry[]; readonly written: Promise<void> } | undefined;
+  #batch: { readonly entries: Set<LogEntry>; readonly written: Promise<void> } | undefined;
 
   private constructor(store: ZonedDocuments, { threadId, runId }: ParentRef, ports: LogPorts) {
     this.parent = { threadId, runId };
@@ -144,22 +144,22 @@ export class ChildLog {
   }
 
   /**
-   * Resolves once the entries are stored and applied.
+   * Resolves once the entries are stored and applied. An entry that concurrent calls share is written once.
    *
    * @throws If this copy is obsolete: `NotFound` if the whole log is gone, and otherwise `Conflict`.
    */
   append(entries: readonly LogEntry[]): Promise<void> {
     if (entries.length === 0) return Promise.resolve();
     this.#batch ??= {
-      entries: [],
+      entries: new Set(),
       written: this.#mutex.run("segments", async () => {
         await undefined;
         const batch = this.#batch!;
         this.#batch = undefined;
-        await this.#write(batch.entries);
+        await this.#write([...batch.entries]);
       }),
     };
-    for (const entry of entries) this.#batch.entries.push(entry);
+    for (const entry of entries) this.#batch.entries.add(entry);
     return this.#batch.written;
   }
 
@@ -209,9 +209,10 @@ export class ChildLog {
    */
   async setTimer(intervalMs: number = minCheckIntervalMs): Promise<void> {
     const timer = this.#nextTimer(intervalMs);
-    await retryOnConflict(async () =>
-      writeDocument(this.#store, { ...timer, expected: (await readDocumentVersion(this.#store, timer.key)) ?? null }),
-    );
+    if (!(await putIfAbsent(this.#store, timer)))
+      await retryOnConflict(async () =>
+        writeDocument(this.#store, { ...timer, expected: (await readDocumentVersion(this.#store, timer.key)) ?? null }),
+      );
     this.timers.set(timer.key, timer.version);
   }
 
