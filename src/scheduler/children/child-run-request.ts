@@ -69,10 +69,14 @@ export async function buildSubmissionRequest(
   const { submissionId, origin, input, trace } = child.start;
   const { correlationId, residency, originPreview } = log.state.origins.get(origin)!;
   const { submission, metadata, context } = await readExtras(log, child);
-  const { owner, start, runId: chosenId, ...route } = submission!;
+  const { owner, start, signal, runId: chosenId, ...route } = submission!;
   const tenant = tenantOf(owner);
   const runId = chosenId ?? zoned(zoneOf(log.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
-  const settings = { ...(start && { start }), ...(context && Object.keys(context).length > 0 && { context }) };
+  const settings = {
+    ...(start && { start }),
+    ...(signal && { signal }),
+    ...(context && Object.keys(context).length > 0 && { context }),
+  };
   return {
     runId,
     threadId: runId,

@@ -28,6 +28,8 @@ export interface GraphHost {
   readonly ports: Ports;
   readonly region: string;
   readonly zones: Zones;
+  /** Returns a workflow's own plan, if this process has its code. */
+  findPlan(name: string): Plan | undefined;
 }
 
 export interface GraphSelector {
@@ -74,7 +76,10 @@ export class StandInGraphs {
       isAgent = matching.some(({ agent }) => agent);
       const plan = buildStandInPlan(name, matching, version);
       if (isEndUser) for (const entry of matching) checkEndUserGraph(name, entry);
-      return isEndUser ? toEndUserPlan(plan, defaultEntry(matching)!) : plan;
+      // A key or a declared ID can lead to a colleague's run, so an end user's submission of such a workflow is refused.
+      if (isEndUser) return toEndUserPlan(plan, defaultEntry(matching)!);
+      const own = this.#host.findPlan(name);
+      return { ...plan, ...(own?.key && { key: own.key }), ...(own?.runId && { runId: own.runId }) };
     };
     const cluster: ClusterBinding = {
       region,

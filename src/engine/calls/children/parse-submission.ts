@@ -9,10 +9,11 @@ import { checkObject, checkOneOf } from "../../../run/request/field-validators.t
 import { parseStartTime } from "../../../run/request/start-time.ts";
 import { ambientRun } from "../../../run/residency/ambient-run.ts";
 import { inheritOwner } from "../../../run/residency/inherit-owner.ts";
-import { type KeyRoute, keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
+import { keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
 import type { Submission, WorkflowSelection } from "../../../storage/waits/children/child-log-entries.ts";
 import { omitIdentity } from "../../../storage/waits/resumes/inherit-context.ts";
+import { copyData } from "../../../util/copy-data.ts";
 import { START } from "../../graph/execution-plan.ts";
 import type { NestedSubmitOptions } from "../../graph/nodes/child-runs.ts";
 import { parseWithSchema } from "../../graph/standard-schema.ts";
@@ -29,6 +30,7 @@ const optionNames: OptionNames<NestedSubmitOptions> = {
   startAt: true,
   delayMs: true,
   whenBusy: true,
+  signal: true,
 };
 
 /** Throws `InvalidArgument` or `StateNotSerializable`. */
@@ -39,7 +41,19 @@ export async function parseSubmission(
   checkObject("options", options);
   checkNames("", options as NestedSubmitOptions, optionNames);
   if (typeof graph === "string") throw invalid("graph", "must be the workflow itself, not its name");
-  const { id, runId: ownId, context, user, tenant, metadata, whenBusy, ...times } = options as NestedSubmitOptions;
+  const {
+    id,
+    runId: ownId,
+    context,
+    user,
+    tenant,
+    metadata,
+    whenBusy,
+    signal: given,
+    ...times
+  } = options as NestedSubmitOptions;
+  // The caller may change the payload before it is stored.
+  const signal = copyData(given);
   const childOptions = { detached: true, ...(id !== undefined && { id }), ...(metadata && { metadata }) };
   const call = parseChildCall(scope, graph, input, childOptions);
   const { key, channels } = call.plan!;
@@ -52,9 +66,8 @@ export async function parseSubmission(
   const owner = inheritOwner(user === null ? ownerOf({ tenant: tenantOf(caller) }) : caller, stated);
   const schema = channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, input, "input");
-  const { delayMs = times.delayMs, ...route }: Partial<KeyRoute> = key
-    ? await routeByKey(key, input, owner, { ...times, whenBusy, runId: scope.runId })
-    : {};
+  const keyed = { ...times, whenBusy, signal, runId: scope.runId };
+  const { delayMs = times.delayMs, ...route } = await routeByKey(key, input, owner, keyed);
   const zone = zoneOf(scope.threadId);
   const runId =
     ownId === undefined
@@ -64,6 +77,7 @@ export async function parseSubmission(
     owner,
     ...(runId && { runId }),
     ...route,
+    ...(signal && { signal }),
     start: parseStartTime({ ...times, delayMs }),
   };
   return {

@@ -32,7 +32,7 @@ interface RunRoutesOptions {
 
 export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onError }: RunRoutesOptions): void {
   app.post("/runs", async (c) => {
-    const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "events"]);
+    const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "signal", "events"]);
     const { graph } = body;
     if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a workflow or graph");
     const isStreaming = wantsEvents(c);

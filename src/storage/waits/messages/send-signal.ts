@@ -68,6 +68,12 @@ export function idempotencyHashOf(signalId: string): string | undefined {
   return /^[0-9a-f]{24}(?=~)/.exec(signalId)?.[0];
 }
 
+/** Whether the thread has an unconsumed signal that this one repeats. `sendSignal` does not report that for an ended run. */
+export async function repeatsWaitingSignal(saver: Saver, signal: OutgoingSignal): Promise<boolean> {
+  const key = signalKey(signal, signal.options.idempotencyKey ?? "");
+  return (await readMessages(saver, signal.threadId)).some((message) => message.key === key);
+}
+
 async function isWaiting(saver: Saver, threadId: string, signalId: string): Promise<boolean> {
   return (await readMessages(saver, threadId)).some(({ id }) => id === signalId);
 }

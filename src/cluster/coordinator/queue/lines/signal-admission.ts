@@ -3,8 +3,11 @@
  * succeeds without taking it, the run keeps its key until the submission has been admitted.
  */
 
-import { AgentmaticError } from "../../../../errors.ts";
+import { checkSignalPayload } from "../../../../engine/graph/declared-schemas.ts";
+import type { Plan } from "../../../../engine/graph/execution-plan.ts";
+import { AgentmaticError, invalid } from "../../../../errors.ts";
 import type { Ports } from "../../../../ports.ts";
+import { isDeclaredRunId } from "../../../../run/declared-run-id.ts";
 import { isHaltedRun } from "../../../../run/errors/halting-refusals.ts";
 import { newRunId } from "../../../../run/ids.ts";
 import { addNote } from "../../../../run/lifecycle/state-transitions.ts";
@@ -12,13 +15,18 @@ import { ownerOf, tenantOf } from "../../../../run/owner.ts";
 import { hashJson } from "../../../../run/request/metadata.ts";
 import { pickRunOptions } from "../../../../run/request/run-options.ts";
 import type { RunSettings } from "../../../../run/request/run-settings.ts";
-import { checkStartSignal } from "../../../../run/request/signal-request.ts";
+import { checkStartSignal, type StartSignal } from "../../../../run/request/signal-request.ts";
 import type { ResidencyEnforcer } from "../../../../run/residency/residency-enforcer.ts";
 import { currentGraph, isEnding, noteOf, type RunRecord } from "../../../../run/run-record.ts";
 import type { BoundRequest } from "../../../../run/runner-interface.ts";
 import { encodeValue, stringifyTagged } from "../../../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
-import { sendSignal } from "../../../../storage/waits/messages/send-signal.ts";
+import {
+  type OutgoingSignal,
+  repeatsWaitingSignal,
+  sendSignal,
+} from "../../../../storage/waits/messages/send-signal.ts";
+import { readReceiverId, receiptKeyOf, writeReceipt } from "../../../../storage/waits/messages/signal-receipts.ts";
 import {
   encodeMessage,
   mayPassSignals,
@@ -33,6 +41,7 @@ export interface SignalHost {
   readonly saver: Saver;
   readonly ports: Ports;
   readonly enforcer: ResidencyEnforcer;
+  readonly loadedPlans: readonly Plan[];
   start(request: BoundRequest): Promise<{ readonly created: boolean }>;
 }
 
@@ -41,6 +50,8 @@ interface Admission {
   readonly created: boolean;
   readonly isJoined?: true;
 }
+
+type JoiningSignal = Required<Omit<OutgoingSignal, "threadId" | "runId">>;
 
 /** No later try can admit a submission that has failed with one of these. */
 const permanentCodes = ["InvalidArgument", "AlreadyExists", "NotFound"] as const;
@@ -54,45 +65,78 @@ export class SignalAdmission {
     this.#host = host;
   }
 
-  /** Calls `admit` for a request that joins its key, until the request's signal, if it has one, is stored with an unfinished run. */
-  async admit<T extends Admission>(given: BoundRequest, admit: (request: BoundRequest) => Promise<T>): Promise<T> {
+  /** Calls `admit` for a request that joins its key, until the request's signal, if it has one, is stored with a run. */
+  async admit(given: BoundRequest, admit: (request: BoundRequest) => Promise<Admission>): Promise<Admission> {
     const { signal, ...settings }: RunSettings & { readonly signal?: unknown } = decodeSettings(given);
     if (signal === undefined) return await admit(given);
-    checkStartSignal(signal, { hasKey: true, transaction: given.transaction });
-    const { saver, ports, enforcer } = this.#host;
+    const { saver, ports } = this.#host;
     const { threadId, context = {}, within = [], input } = given;
     const { runId = newRunId(ports.ids, threadId, tenantOf(context)) } = given;
+    const [name, payload = null] = await this.#checkSignal(signal, given);
     // The payload stays out of the run's record, so that it can be erased by itself.
     const request = { ...given, runId, settings: encodeValue(settings, "context") };
-    const [name, payload = null] = signal;
     const options = { ...ownerOf(context), idempotencyKey: hashJson([runId, stringifyTagged(payload, "signal")], 32) };
     const sendSignals = () => sendSignal(saver, { threadId: runId, name, payload, options }, ports);
     const submission = { ...pickRunOptions(given), threadId, input, context, within, settings: request.settings };
+    const joining = { name, payload, options, submission };
+    const receiptKey = receiptKeyOf(threadId, name, options.idempotencyKey);
     for (;;) {
+      const earlier = await this.#findReceiver(await readReceiverId(saver, receiptKey), joining);
+      if (earlier) return { record: earlier, created: false, isJoined: true };
       const admitted = await admit({ ...request, sendSignals });
-      const { spec, state } = admitted.record;
+      const { record } = admitted;
       if (!admitted.isJoined) {
         if (!admitted.created) await sendSignals();
         return admitted;
       }
-      if (state.status === "succeeded") {
-        // The earlier signals come first.
-        await this.passOn(admitted.record);
-        continue;
+      // The earlier signals come first.
+      if (record.state.status === "succeeded") await this.passOn(record);
+      else if (await this.#noteSignal(record)) {
+        await writeReceipt(saver, receiptKey, record.spec.runId, ports);
+        if (await this.#send(record, joining)) return admitted;
       }
-      // The signal becomes part of the thread, so the caller's rules narrow the thread's.
-      for (const rule of [context.residency, ...within]) await enforcer.checkThread(spec.threadId, rule);
+    }
+  }
+
+  /** Throws `InvalidArgument`. Without the workflow's code, only the run's wait checks the payload. */
+  async #checkSignal(signal: unknown, { runId = "", graph, transaction }: BoundRequest): Promise<StartSignal> {
+    checkStartSignal(signal, { transaction });
+    if (isDeclaredRunId(runId))
+      throw invalid(
+        "signal",
+        "may have to start a new run, which the workflow's runId option forbids; pass your own runId",
+      );
+    const plan = this.#host.loadedPlans.find(({ name }) => name === graph.name);
+    if (plan) await checkSignalPayload(plan, signal[0], signal[1]);
+    return signal;
+  }
+
+  /** Sends a repeated signal to the run that its receipt names. Returns that run, unless it has ended without ever getting the signal. */
+  async #findReceiver(runId: string | undefined, signal: JoiningSignal): Promise<RunRecord | undefined> {
+    const { saver, enforcer } = this.#host;
+    const run = runId === undefined ? undefined : await saver.getRun(runId);
+    if (!run) return undefined;
+    await enforcer.checkRunReader(run.spec);
+    const isWaiting = await repeatsWaitingSignal(saver, { ...signal, threadId: run.spec.threadId });
+    return isWaiting || (await this.#send(run, signal)) ? run : undefined;
+  }
+
+  /** Returns false if the run has ended without having this signal. */
+  async #send(run: RunRecord, signal: JoiningSignal): Promise<boolean> {
+    const { saver, ports, enforcer } = this.#host;
+    const { threadId, runId } = run.spec;
+    const { context, within = [] } = signal.submission;
+    // The signal becomes part of the thread, so the caller's rules narrow the thread's.
+    for (const rule of [context?.residency, ...within]) await enforcer.checkThread(threadId, rule);
+    try {
       // A halted run has failed, and only its retry can take a signal.
-      const recipient = { threadId: spec.threadId, runId: isHaltedRun(admitted.record) ? undefined : spec.runId };
-      try {
-        if (!(await this.#noteSignal(admitted.record))) continue;
-        await sendSignal(saver, { ...recipient, name, payload, options, submission }, ports);
-        return admitted;
-      } catch (thrown) {
-        const run = await saver.getRun(spec.runId, { omitInput: true });
-        const isOver = !run || (isEnding(run.state.status) && !isHaltedRun(run));
-        if (!isOver || !AgentmaticError.is(thrown, "FailedPrecondition", "NotFound")) throw thrown;
-      }
+      await sendSignal(saver, { ...signal, threadId, runId: isHaltedRun(run) ? undefined : runId }, ports);
+      return true;
+    } catch (thrown) {
+      const current = await saver.getRun(runId, { omitInput: true });
+      const isOver = !current || (isEnding(current.state.status) && !isHaltedRun(current));
+      if (isOver && AgentmaticError.is(thrown, "FailedPrecondition", "NotFound")) return false;
+      throw thrown;
     }
   }
 
