@@ -27,7 +27,7 @@ import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.t
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import { continuesWork } from "../../storage/waits/resumes/read-resume.ts";
 import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
-import { checkNeedsNoRunId } from "./with-declared-run-id.ts";
+import { checkBypassesNoRule } from "./with-declared-run-id.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
@@ -107,7 +107,9 @@ export class RunStarter {
       version === undefined
         ? await rejections.watch(resolveGraphVersion(this.#coordinator, name, runFields.threadId, last))
         : { name, version };
-    if (options.hasGeneratedId) await checkNeedsNoRunId(this.#coordinator, graph, runFields.threadId);
+    // A schedule's tick has no sender to refuse.
+    if (runFields.kind === "input" && !options.encoded && !runFields.deletionMarkers)
+      await checkBypassesNoRule(this.#coordinator, graph, runFields.threadId, options);
     const { context, whenBusy, webhook, events = [] } = options;
     if (webhook !== undefined) this.#requireWebhooks().checkUrl(webhook);
     checkKinds("events", events);

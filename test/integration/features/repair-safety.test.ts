@@ -121,6 +121,10 @@ describe.each(["memory", "sqlite", "encrypted sqlite"])("the runs of a key on %s
     index.isDown = false;
     await execute(app.runs, "edit", "3");
     expect(await applyRepairs(app.runs, plan)).toEqual([{ runId: "2", result: "outdated" }]);
+    for (const runId of ["1", "2"])
+      await expect(app.runs.retry(runId)).rejects.toEqual(
+        errorWith("FailedPrecondition", { reason: "retry-replaced" }),
+      );
     expect(index.written).toEqual(["3"]);
   });
 

@@ -3,8 +3,6 @@
  * succeeds without taking it, the run keeps its key until the submission has been admitted.
  */
 
-import { checkSignalPayload } from "../../../../engine/graph/declared-schemas.ts";
-import type { Plan } from "../../../../engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../../../errors.ts";
 import type { Ports } from "../../../../ports.ts";
 import { isDeclaredRunId } from "../../../../run/declared-run-id.ts";
@@ -15,7 +13,7 @@ import { ownerOf, tenantOf } from "../../../../run/owner.ts";
 import { hashJson } from "../../../../run/request/metadata.ts";
 import { pickRunOptions } from "../../../../run/request/run-options.ts";
 import type { RunSettings } from "../../../../run/request/run-settings.ts";
-import { checkStartSignal, type StartSignal } from "../../../../run/request/signal-request.ts";
+import { checkStartSignal } from "../../../../run/request/signal-request.ts";
 import type { ResidencyEnforcer } from "../../../../run/residency/residency-enforcer.ts";
 import { currentGraph, isEnding, noteOf, type RunRecord } from "../../../../run/run-record.ts";
 import type { BoundRequest } from "../../../../run/runner-interface.ts";
@@ -41,7 +39,6 @@ export interface SignalHost {
   readonly saver: Saver;
   readonly ports: Ports;
   readonly enforcer: ResidencyEnforcer;
-  readonly loadedPlans: readonly Plan[];
   start(request: BoundRequest): Promise<{ readonly created: boolean }>;
 }
 
@@ -72,7 +69,13 @@ export class SignalAdmission {
     const { saver, ports } = this.#host;
     const { threadId, context = {}, within = [], input } = given;
     const { runId = newRunId(ports.ids, threadId, tenantOf(context)) } = given;
-    const [name, payload = null] = await this.#checkSignal(signal, given);
+    checkStartSignal(signal, { transaction: given.transaction });
+    if (isDeclaredRunId(runId))
+      throw invalid(
+        "signal",
+        "may have to start a new run, which the workflow's runId option forbids; pass your own runId",
+      );
+    const [name, payload = null] = signal;
     // The payload stays out of the run's record, so that it can be erased by itself.
     const request = { ...given, runId, settings: encodeValue(settings, "context") };
     const options = { ...ownerOf(context), idempotencyKey: hashJson([runId, stringifyTagged(payload, "signal")], 32) };
@@ -96,19 +99,6 @@ export class SignalAdmission {
         if (await this.#send(record, joining)) return admitted;
       }
     }
-  }
-
-  /** Throws `InvalidArgument`. Without the workflow's code, only the run's wait checks the payload. */
-  async #checkSignal(signal: unknown, { runId = "", graph, transaction }: BoundRequest): Promise<StartSignal> {
-    checkStartSignal(signal, { transaction });
-    if (isDeclaredRunId(runId))
-      throw invalid(
-        "signal",
-        "may have to start a new run, which the workflow's runId option forbids; pass your own runId",
-      );
-    const plan = this.#host.loadedPlans.find(({ name }) => name === graph.name);
-    if (plan) await checkSignalPayload(plan, signal[0], signal[1]);
-    return signal;
   }
 
   /** Sends a repeated signal to the run that its receipt names. Returns that run, unless it has ended without ever getting the signal. */
