@@ -7,7 +7,7 @@ import type { Ports } from "../../../ports.ts";
 import { zoned, zoneOf } from "../../../run/ids.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { DocumentKey } from "../../../run/store/collections.ts";
-import { updateIndexedValue } from "../../../run/store/document-index.ts";
+import { type IndexFields, updateIndexedValue } from "../../../run/store/document-index.ts";
 import { readDocument, type StoredDocument } from "../../../run/store/document-store-interface.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 
@@ -27,7 +27,7 @@ export function receiptKeyOf(address: string, name: string, idempotencyKey: stri
 /** Returns the ID of the run that the submission has joined. The sender may have died before it sent the signal. */
 export async function readReceiverId(saver: Saver, key: DocumentKey): Promise<string | undefined> {
   const document = await saver.getDocument(key);
-  return document && decodeReceipt(document).threadId;
+  return document && describeReceipt(document).threadId;
 }
 
 export function writeReceipt(saver: Saver, key: DocumentKey, threadId: string, ports: Ports): Promise<void> {
@@ -35,10 +35,12 @@ export function writeReceipt(saver: Saver, key: DocumentKey, threadId: string, p
   return updateIndexedValue<Receipt>(saver, key, ports, indexFieldsOf, () => receipt);
 }
 
-export function decodeReceipt(document: StoredDocument): Receipt {
-  return readDocument(document).value as Receipt;
+export function describeReceipt(document: StoredDocument): Receipt & IndexFields {
+  const receipt = readDocument(document).value as Receipt;
+  return { ...indexFieldsOf(receipt), ...receipt };
 }
 
-function indexFieldsOf({ threadId }: Receipt): Pick<Receipt, "threadId"> {
-  return { threadId };
+/** The link lets the thread's deletion find the receipt. */
+function indexFieldsOf({ threadId }: Receipt): IndexFields {
+  return { threadId, linkOrder: "signal." };
 }
