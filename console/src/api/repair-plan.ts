@@ -1,7 +1,6 @@
 /** Connects the planner of repairs to the console's client. */
 import { Code, ConnectError } from "@connectrpc/connect";
 import { isErrorCode } from "../../../src/errors.ts";
-import type { RepairOptions, RepairResult } from "../../../src/run/api/repair-api.ts";
 import {
   applyRepairPlan,
   planRepairs,
@@ -10,7 +9,8 @@ import {
   type RepairPlan,
   type RepairPlanOptions,
   type RepairSubject,
-} from "../../../src/run/api/repair-planner.ts";
+} from "../../../src/run/api/repair/repair-planner.ts";
+import type { RepairOptions, RepairResult } from "../../../src/run/api/repair-api.ts";
 import {
   repairOptionsToWire,
   repairPreviewFromWire,

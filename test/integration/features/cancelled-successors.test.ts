@@ -4,7 +4,7 @@ import { describe, expect, it, onTestFinished } from "vitest";
 import { z } from "zod";
 import { event, type Workflow, type WorkflowContext, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { applyRepairs, previewRepairs, type RepairRequest } from "../../../src/run/api/repair-runs.ts";
+import { applyRepairs, previewRepairs, type RepairRequest } from "../../../src/run/api/repair/repair-runs.ts";
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { sampled } from "../../support/seed.ts";
 import { createDeployment } from "./job-apps.ts";

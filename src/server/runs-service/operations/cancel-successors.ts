@@ -1,6 +1,6 @@
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import type { SuccessorFilter } from "../../../run/api/repair/successor-filter.ts";
 import type { RepairResult } from "../../../run/api/repair-api.ts";
-import type { SuccessorFilter } from "../../../run/api/successor-filter.ts";
 import { isSelected, toCancellationTerms } from "../../../run/cancellation-terms.ts";
 import { tenantOf } from "../../../run/owner.ts";
 import { BackgroundReader } from "../../../run/residency/background-reader.ts";

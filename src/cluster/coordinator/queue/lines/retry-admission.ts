@@ -1,7 +1,7 @@
 /** Returns a retried or resumed run to its key's line. */
 
 import { AgentmaticError } from "../../../../errors.ts";
-import { deriveRunId } from "../../../../run/derive-run-id.ts";
+import { deriveRunId } from "../../../../run/derived-ids/derive-run-id.ts";
 import { isJustWoken } from "../../../../run/lifecycle/pause-transitions.ts";
 import { keyPlaceOf } from "../../../../run/run-places.ts";
 import type { RunRecord } from "../../../../run/run-record.ts";
