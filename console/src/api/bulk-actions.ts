@@ -1,6 +1,7 @@
 /** Selects the runs of a bulk action. */
 import { Code } from "@connectrpc/connect";
-import { findSuccessors, type Successors } from "../../../src/run/api/repair/successor-filter.ts";
+import { findSuccessors } from "../../../src/run/api/repair/find-successors.ts";
+import type { Successors } from "../../../src/run/api/repair/successor-filter.ts";
 import type { WaitReason } from "../../../src/run/api/run-response-types.ts";
 import type { RunStatus } from "../../../src/run/run-record.ts";
 import { client, hasCode } from "./client.ts";

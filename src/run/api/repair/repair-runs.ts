@@ -6,6 +6,7 @@ import { withMiddleware } from "../middleware.ts";
 import { checkRepairOptions } from "../repair-api.ts";
 import type { RunsApi, RunView } from "../runs-api.ts";
 import type { SearchRunsRequest } from "../thread-search-and-store-api.ts";
+import { findSuccessors } from "./find-successors.ts";
 import {
   applyRepairPlan,
   planRepairs,
@@ -15,7 +16,6 @@ import {
   type RepairPlanOptions,
   type RepairProgress,
 } from "./repair-planner.ts";
-import { findSuccessors } from "./successor-filter.ts";
 
 export interface RepairRequest extends RepairPlanOptions {
   /**
