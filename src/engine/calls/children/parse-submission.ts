@@ -11,13 +11,13 @@ import { ambientRun } from "../../../run/residency/ambient-run.ts";
 import { inheritOwner } from "../../../run/residency/inherit-owner.ts";
 import { keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
-import type { Submission, WorkflowSelection } from "../../../storage/waits/children/child-log-entries.ts";
+import type { Submission } from "../../../storage/waits/children/child-log-entries.ts";
 import { omitIdentity } from "../../../storage/waits/resumes/inherit-context.ts";
 import { copyData } from "../../../util/copy-data.ts";
 import { START } from "../../graph/execution-plan.ts";
 import type { NestedSubmitOptions } from "../../graph/nodes/child-runs.ts";
 import { parseWithSchema } from "../../graph/standard-schema.ts";
-import type { RunScope } from "../../scope/run-scope.ts";
+import type { CancellationRequest, RunScope } from "../../scope/run-scope.ts";
 import { type ChildCall, parseChildCall } from "./child-call-arguments.ts";
 
 const optionNames: OptionNames<NestedSubmitOptions> = {
@@ -89,7 +89,15 @@ export async function parseSubmission(
 }
 
 /** An event's cancellation travels like a submission, because only a supervisor's coordinator can cancel runs. */
-export function toCancellationCall(cancellation: WorkflowSelection): ChildCall {
+export async function toCancellationCall(
+  scope: RunScope,
+  { starts, ...selection }: CancellationRequest,
+): Promise<ChildCall> {
+  const idScope = { owner: ownerOf(scope), zone: zoneOf(scope.threadId), preview: scope.originPreview };
+  // The submission reports the error of a `runId` function.
+  const declaredRunId =
+    starts && (await deriveDeclaredRunId(starts.plan, starts.input, idScope).catch(() => undefined));
+  const cancellation = { ...selection, declaredRunId };
   const extras = stringifyTagged({ cancellation }, "options");
   const call = { graph: cancellation.graph, plan: undefined, input: "null", extras, followUp: undefined };
   return { ...call, isSubmission: true, isCancellation: true, options: { detached: true } };
