@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { Poller } from "../../../util/poller.ts";
+import { Poller } from "../../../util/concurrency/poller.ts";
 import type { DocumentKey } from "../collections.ts";
 import { type ZonedDocuments, zoneStores } from "../document-index.ts";
 import type { DocumentStore, StoredDocument } from "../document-store-interface.ts";

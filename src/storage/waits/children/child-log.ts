@@ -25,8 +25,8 @@ import {
   type StoredDocument,
 } from "../../../run/store/document-store-interface.ts";
 import { encodeChildTimer } from "../../../run/store/timer-documents.ts";
+import { KeyedMutex } from "../../../util/concurrency/keyed-mutex.ts";
 import { trackContent } from "../../../util/content-caches.ts";
-import { KeyedMutex } from "../../../util/keyed-mutex.ts";
 import { decodeValue, encodeJson } from "../../checkpoint/codec/state-codec.ts";
 import {
   childIdPrefix,

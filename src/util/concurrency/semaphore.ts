@@ -1,4 +1,4 @@
-import { AgentmaticError } from "../errors.ts";
+import { AgentmaticError } from "../../errors.ts";
 
 export interface SemaphoreOptions {
   readonly permits: number;

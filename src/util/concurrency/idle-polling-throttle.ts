@@ -1,4 +1,4 @@
-import type { Clock } from "../ports.ts";
+import type { Clock } from "../../ports.ts";
 
 const idleIntervalMs = 30_000;
 /** While health probes or metric scrapes ask for the value, it is refreshed after this fraction of the idle time. */

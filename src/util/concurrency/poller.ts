@@ -1,6 +1,6 @@
-import { AgentmaticError } from "../errors.ts";
-import type { Ports } from "../ports.ts";
-import { outsideRequest } from "./outside-request.ts";
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { outsideRequest } from "../outside-request.ts";
 
 export interface PollerOptions {
   readonly ports: Ports;
