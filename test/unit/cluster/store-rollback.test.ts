@@ -16,6 +16,8 @@ import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 /** A slow child outlasts the time for which its parent waits without pausing. */
 const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(text === "slow" ? 20_000 : 5_000).then(() => text));
+const delayed = workflow({ name: "delayed", key: () => "k" }, () => 0);
+const caller = workflow("caller", (_: 0, ctx) => ctx.submit(delayed, 0, { delayMs: 5_000 }));
 const job = entrypoint("job", async (kind: string, ctx) => {
   if (kind === "sleep") await ctx.sleep(5_000);
   if (kind === "signal") await ctx.waitForSignal("go");
@@ -30,7 +32,7 @@ async function setup() {
   const cluster = new TestCluster(steps);
   const { world } = cluster;
   world.checker.onStoreCall = () => {};
-  await cluster.addWorker("w0", { graphs: [steps, job.plan, echo.plan] });
+  await cluster.addWorker("w0", { graphs: [steps, job.plan, echo.plan, caller.plan, delayed.plan] });
   const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["127.0.0.1"], fetch: async () => new Response() };
   const serve = (change: (saver: Saver) => Partial<Saver> = () => ({})) => {
     const { open } = world;
@@ -188,6 +190,54 @@ test("a scheduled run is submitted again if it is lost just before its schedule 
   await cluster.advance(20_000);
 
   expect([succeeded().length, store.documents.has("schedule/once")]).toEqual([1, false]);
+});
+
+test("a workflow that is lost just before its submission is admitted takes that run when it is submitted again", async () => {
+  const { cluster, store, serve, succeeded } = await setup();
+  let rollBack: (() => void) | undefined;
+  const { runs } = serve((saver) => ({
+    admit(request) {
+      if (request.spec.runId === "caller") rollBack ??= snapshotStore(store);
+      else {
+        rollBack!();
+        rollBack = () => {};
+      }
+      return saver.admit(request);
+    },
+  }));
+  const submit = () => cluster.settle(runs.submit({ graph: "caller", runId: "caller", input: 0 as never }));
+  await submit();
+  await cluster.advance(1_000);
+  expect(store.runs.has("caller")).toBe(false);
+
+  await submit();
+  await cluster.advance(30_000);
+
+  expect(succeeded()).toHaveLength(2);
+  expect(store.runs.size).toBe(2);
+});
+
+test("a workflow's submission is admitted again if it is lost just before it moves into its line", async () => {
+  const { cluster, store, serve, succeeded } = await setup();
+  let rollBack: (() => void) | undefined;
+  const { runs } = serve((saver) => ({
+    admit(request) {
+      if (request.spec.submittedBy) rollBack ??= snapshotStore(store);
+      return saver.admit(request);
+    },
+    updateRun(runId, update) {
+      if (runId !== "caller" && rollBack) {
+        rollBack();
+        rollBack = () => {};
+      }
+      return saver.updateRun(runId, update);
+    },
+  }));
+
+  await cluster.settle(runs.submit({ graph: "caller", runId: "caller", input: 0 as never }));
+  await cluster.advance(30_000);
+
+  expect(succeeded()).toHaveLength(2);
 });
 
 test("a webhook that is lost just before its run's admission is stored again", async () => {
