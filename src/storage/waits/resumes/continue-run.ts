@@ -358,7 +358,8 @@ class ResumeSender {
     const { coordinator } = this.#options;
     const from = withVersion(run, run.state, this.#resume.spec.graph.version);
     const atMs = this.#host.ports.clock.wallMs();
-    const woken = await wakeRun(this.#saver, run, { coordinator, atMs, from }).catch(() => undefined);
+    const onlyIfFree = from === run.state;
+    const woken = await wakeRun(this.#saver, run, { coordinator, atMs, from, onlyIfFree }).catch(() => undefined);
     return this.#describe(woken ?? run, address, { isRepeat, hasWoken: woken?.state.status === "queued" });
   }
 
