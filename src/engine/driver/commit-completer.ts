@@ -92,6 +92,7 @@ export class CommitCompleter implements CommitHooks {
       if (finish?.status === "interrupted") finish = await this.#pause(commit, finish);
     }
     if (finish && !finish.pause) this.#refuseOtherResumes(finish);
+    this.#endLingeringTasks(commit, finish);
     // A woken run that stops before it has loaded its thread still has its state there.
     if (finish && !finish.outcome.checkpointId && this.#assignment.request.source !== "submission")
       finish = { ...finish, outcome: { ...finish.outcome, checkpointId: this.#head.checkpointId } };
@@ -168,6 +169,16 @@ export class CommitCompleter implements CommitHooks {
     const isUnattended = interrupts.length > 0 && !interrupts.some(needsAnswer);
     const outcome = isUnattended ? { ...finish.outcome, isUnattended } : finish.outcome;
     return { ...finish, outcome, pause: await buildPause(this.#run, this.#pausedStep) };
+  }
+
+  /** No replay reaches a task of an earlier superstep. A retry of a failed run can still use an outcome. */
+  #endLingeringTasks({ checkpoint }: Commit, finish: RunFinish | undefined): void {
+    const { mailbox } = this.#run;
+    for (const { key, checkpointId, outcome } of mailbox.tasks) {
+      const isPassed = checkpoint !== undefined && checkpoint.checkpointId !== checkpointId;
+      const hasRunEnded = finish && !finish.pause && (!outcome || finish.status === "succeeded");
+      if (isPassed || hasRunEnded) mailbox.consume(key);
+    }
   }
 
   #refuseOtherResumes({ runId, status }: RunFinish): void {

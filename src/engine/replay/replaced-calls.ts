@@ -11,6 +11,7 @@ import type { TaskAttempt } from "../scope/task-attempt.ts";
 import type { Call } from "./call.ts";
 import type { KernelParts } from "./dry-calls-interface.ts";
 import type { CallRequest } from "./identity/call-request.ts";
+import { hasLingered } from "./identity/lingered-calls.ts";
 import { describeCall, refusal } from "./identity/problems.ts";
 import { compareAttempts } from "./identity/retried-calls.ts";
 
@@ -98,7 +99,7 @@ export class ReplacedCalls {
     const { attempt, log, earlierPauses, position } = this.#kernel;
     if (this.#isCleared || (!this.#hold && log.unclaimedBySlot.size === 0)) return undefined;
     if (isWait(request) || request.isLibraryCall || isListedAsAdded(attempt, request)) return undefined;
-    if (earlierPauses.find(slot) || log.wasAttempted(slot)) {
+    if (earlierPauses.find(slot) || log.wasAttempted(slot) || hasLingered(log, slot)) {
       this.#hasRepeatedCall = true;
       return undefined;
     }

@@ -9,7 +9,7 @@ import type { Race, RaceObserver } from "../../../run/globals/body/patch-race.ts
 import { joinTick } from "../../scope/ticks.ts";
 import type { Call, EnclosingRace, RaceBranch } from "../call.ts";
 import type { FunctionEnding } from "../function-ending.ts";
-import { ObservedPromise } from "../identity/observed-promise.ts";
+import { ObservedPromise, onceAwaited } from "../identity/observed-promise.ts";
 import { SynchronousPass } from "../identity/synchronous-pass.ts";
 import type { KernelState } from "../kernel-state.ts";
 import { RaceWinners } from "./race-winners.ts";
@@ -107,6 +107,7 @@ export class ObservedRaces implements RaceObserver {
       // A winner that has no position started before the others.
       enclosing.winner = { index, position: positions.get(name[index]!) ?? branch?.position ?? -1 };
       this.#undecided.delete(enclosing);
+      for (const loser of enclosing.pending) onceAwaited(members[loser]!, () => (enclosing.isLoserAwaited = true));
       for (const markDecided of markers) markDecided(members[index]!);
       // A retry forgets a call's failure, and must then be free to get another winner.
       if (isPlain || !hasFailed) record?.onDecided(index, isPlain);

@@ -1,5 +1,13 @@
 import { describe, expect, test } from "vitest";
-import { type NodeRunContext, raceWaits, workflow } from "../../../../src/mod.ts";
+import {
+  Annotation,
+  type MemorySaver,
+  type NodeRunContext,
+  raceWaits,
+  START,
+  StateGraph,
+  workflow,
+} from "../../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { Site } from "../../../support/site.ts";
 import { dayMs, type Program, refusedWith, TestThread } from "./test-thread.ts";
@@ -98,6 +106,8 @@ async function answer(site: Site, value: string): Promise<void> {
   await site.act(site.run("r").answer(interrupts.find((each) => String(each.value).endsWith("?"))!.id, value));
 }
 
+const mailOf = async ({ options }: Site) =>
+  (await (options.store as MemorySaver).waits.readMail("r")).messages.map(({ key }) => key);
 const warningsOf = ({ ports }: Site) => ports.lines.flatMap(({ level, message }) => (level === "warn" ? message : []));
 
 describe("a loser that hangs", () => {
@@ -181,12 +191,129 @@ describe("a loser that hangs", () => {
     await expect(new TestThread().run(program)).rejects.toThrow("late");
   });
 
-  test("is named in the run's log if it keeps a question back", async () => {
+  test.each(races)("does not keep a question back: %s", async (_, race) => {
+    const site = await startFlow(async (ctx) => {
+      const price = (await race(ctx)) ?? ctx.interrupt("price?");
+      return [price, await ctx.task("note", () => 1), ctx.interrupt("sure?")];
+    });
+    await site.ports.advance(10_000);
+    await answer(site, "40");
+    await answer(site, "yes");
+    expect(await resultOf(site)).toEqual(["40", 1, "yes"]);
+    expect(await mailOf(site)).toEqual([]);
+  });
+
+  test("does not keep a question back with only a checkpointer", async () => {
+    const thread = new TestThread();
+    const program: Program = async (ctx) => (await Promise.race([hang(ctx), timer(ctx)])) ?? ctx.interrupt("price?");
+    await thread.run(program);
+    expect(await thread.answer(program, "40")).toBe("40");
+  });
+
+  const inner = workflow("inner", (_: unknown, ctx) => ctx.waitForSignal("price"));
+  const raceThenWait: Program = async (ctx) =>
+    (await Promise.race([hang(ctx), ctx.sleep(300)])) ?? (await ctx.waitForSignal("price"));
+  test.each<[string, Program]>([
+    [
+      "a task",
+      (ctx) => Promise.race([hang(ctx), timer(ctx)]).then(() => ctx.task("t", () => ctx.waitForSignal("price"))),
+    ],
+    ["a subgraph", (ctx) => Promise.race([inTwoSteps(ctx), timer(ctx)]).then(() => ctx.invoke(inner, 1))],
+    ["the task that it belongs to", (ctx) => ctx.task("t", () => raceThenWait(ctx))],
+  ])("does not block a wait in %s", async (_, program) => {
+    const site = await startFlow(program);
+    await site.signal("r", "price", "40");
+    expect(await resultOf(site)).toBe("40");
+  });
+
+  test("does not block a wait in a node", async () => {
+    const site = new Site();
+    const flow = new StateGraph({ price: Annotation<unknown>() })
+      .addNode("quote", async (_, ctx) => ({ price: await raceThenWait(ctx) }))
+      .addEdge(START, "quote")
+      .compile({ name: "flow" });
+    await site.deploy({ flow });
+    await site.submit("r", {});
+    await site.signal("r", "price", "40");
+    expect(await resultOf(site)).toEqual({ price: "40" });
+  });
+
+  test("lets a waiting run pause after five minutes, so that a deploy can check it", async () => {
+    const site = await startFlow(raceThenWait);
+    await site.ports.advance(300_000);
+    expect((await site.get("r")).status).toBe("interrupted");
+    expect(await site.findings({ flow: workflow("flow", (_: unknown, ctx) => raceThenWait(ctx)) })).toEqual([
+      "continues 1: same wait",
+    ]);
+  });
+
+  test("is named in the run's log if it has calls of its own, and so keeps a question back", async () => {
     const site = await startFlow(
-      async (ctx) => (await Promise.race([hang(ctx), timer(ctx)])) ?? ctx.interrupt("price?"),
+      async (ctx) => (await Promise.race([ctx.task("all", () => hang(ctx)), timer(ctx)])) ?? ctx.interrupt("price?"),
     );
     await site.ports.advance(60_000);
-    expect(warningsOf(site)).toEqual([expect.stringMatching(/task "ask".*replay-pause-delayed/)]);
+    expect(warningsOf(site)).toEqual([expect.stringMatching(/task "all".*replay-pause-delayed/)]);
+  });
+});
+
+describe("a loser that outlives a pause", () => {
+  /** The task takes 100 seconds, and the run has paused after 40. */
+  async function start(finish: (ctx: NodeRunContext) => unknown = () => "quoted") {
+    const site = new Site();
+    const signals: AbortSignal[] = [];
+    const flow = workflow("flow", async (_: unknown, ctx) => {
+      const asking = ctx.task("ask", async () => {
+        await resolveAfter(ctx, 100_000, signals.push(ctx.signal));
+        return await finish(ctx);
+      });
+      await Promise.race([asking, resolveAfter(ctx, 20_000, undefined)]);
+      await ctx.task("note", () => 1);
+      return ctx.interrupt("wait?") === "yes" ? await asking.catch(String) : "list price";
+    });
+    await site.deploy({ flow });
+    await site.submit("r");
+    await site.ports.advance(37_000);
+    return { site, flow, aborted: () => signals.map((signal) => signal.aborted) };
+  }
+
+  test.each([0, 200_000])("runs once and gives its result, with an answer after %i ms", async (delayMs) => {
+    const { site, aborted } = await start();
+    await site.ports.advance(delayMs);
+    await answer(site, "yes");
+    expect([await resultOf(site), aborted(), await mailOf(site)]).toEqual(["quoted", [false], []]);
+  });
+
+  test("gives its error to another process", async () => {
+    const { site, flow, aborted } = await start(() => Promise.reject(new RangeError("sold out")));
+    await site.ports.advance(200_000);
+    await site.deploy({ flow });
+    await answer(site, "yes");
+    expect([await resultOf(site), aborted()]).toEqual(["RangeError: sold out", [false]]);
+  });
+
+  test("runs again if its worker has closed", async () => {
+    const { site, flow, aborted } = await start();
+    await site.ports.settle(site.app.close({ drainMs: 0 }));
+    await site.deploy({ flow });
+    await answer(site, "yes");
+    expect([await resultOf(site), aborted()]).toEqual(["quoted", [true, false]]);
+  });
+
+  test("stores no fallback for a call that the pause has refused", async () => {
+    const { site } = await start((ctx) => ctx.task("parse", () => "parsed").catch(() => "fallback"));
+    await site.ports.advance(200_000);
+    await answer(site, "yes");
+    expect(await resultOf(site)).toBe("parsed");
+  });
+
+  test.each([
+    ["returns", (site: Site) => answer(site, "no")],
+    ["is cancelled", (site: Site) => site.act(site.run("r").cancel())],
+  ])("is aborted when the run %s", async (_, end) => {
+    const { site, aborted } = await start();
+    await end(site);
+    await site.ports.advance(30_000);
+    expect([aborted(), await mailOf(site)]).toEqual([[true], []]);
   });
 });
 
