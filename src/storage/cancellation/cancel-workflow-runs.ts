@@ -28,8 +28,6 @@ export interface WorkflowCancellation extends WorkflowSelection {
   readonly preview: string | undefined;
   /** The event that asks for the cancellation. It spares the runs that were accepted later, unless they descend from an earlier one. */
   readonly event?: RunSpec;
-  /** The run that the event will start, if the workflow has a `runId`. If it exists, the event is a repetition and cancels nothing. */
-  readonly declaredRunId?: string | undefined;
 }
 
 type StatusFilter = Pick<SearchQuery<RunStatus>, "statuses" | "endedSinceMs">;
