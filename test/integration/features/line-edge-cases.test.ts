@@ -1,6 +1,7 @@
 /** Lines across deploys, clocks, regions and users, and with runs that outlast or repeat a holder. */
 
 import { describe, expect, it, vi } from "vitest";
+import { z } from "zod";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { encodeHead, remindersAt } from "../../../src/storage/waits/lines/line-documents.ts";
@@ -50,6 +51,27 @@ describe("the next run of a key", () => {
     expect((await runs.get("fork")).waiting?.reason).toBe("key");
     await ports.settle(Promise.all([second.signal("go"), fork]));
     await ports.settle(graphs.job.submit("3").then((run) => run.result()));
+  });
+
+  it.each([{}, { concurrency: 2 }])("can be a branch of the run that holds the key, with %j", async (options) => {
+    const { start, ports } = createDeployment();
+    const log: string[] = [];
+    // The key comes from the stored input, which the schema has already transformed.
+    const input = z.string().transform((text) => ({ text }));
+    const job = workflow({ name: "job", input, key: ({ text }) => text, ...options }, async (_, ctx) => {
+      await ctx.task("begin", () => void log.push(`begin ${ctx.runId}`));
+      await ctx.task("work", () => sleep(ports.timers, 5_000).then(() => void log.push(`end ${ctx.runId}`)));
+    });
+    const { graphs, runs } = await start({ job });
+    await ports.settle(graphs.job.submit("k", { runId: "original" }));
+    await ports.advance(1_000);
+    await ports.settle(graphs.job.branch({ threadId: "original" }, "branch"));
+    const copy = graphs.job.invoke(null, { threadId: "branch", runId: "copy" });
+    await ports.advance(1_000);
+    expect((await runs.get("copy")).waiting?.reason).toBe("key");
+    const next = await ports.settle(graphs.job.submit("k", { runId: "next" }));
+    await ports.settle(Promise.all([copy, next.result()]));
+    expect(log).toEqual(["original", "copy", "next"].flatMap((id) => [`begin ${id}`, `end ${id}`]));
   });
 
   it("cannot be a fork of the paused run that holds the key", async () => {

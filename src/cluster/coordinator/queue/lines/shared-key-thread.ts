@@ -4,9 +4,13 @@
  * that recognizes a repeated submission covers the thread. See docs/internals/lines.md.
  */
 
+import type { Ports } from "../../../../ports.ts";
 import { isHaltedRun } from "../../../../run/errors/halting-refusals.ts";
 import { reopenedState } from "../../../../run/lifecycle/pause-transitions.ts";
+import { belongsTo } from "../../../../run/owner.ts";
+import { buildRunSpec } from "../../../../run/request/build-run-spec.ts";
 import { awaitsItsTurn, type Place, type RunRecord } from "../../../../run/run-record.ts";
+import type { BoundRequest } from "../../../../run/runner-interface.ts";
 import { isKeyThread } from "../../../../run/workflow-key.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 import { readHolders } from "../../../../storage/waits/lines/line-documents.ts";
@@ -51,4 +55,15 @@ export function leaveKeyThread(saver: Saver, run: RunRecord, nowMs: number): Pro
   const state = reopenedState({ ...run, state: { ...run.state, status: "interrupted" } }, nowMs);
   const pause = { ...state.pause!, dueMs: nowMs + recheckMs };
   return saver.waits.replaceRun(run, { state: { ...state, pause }, active: false });
+}
+
+/** Returns the run on the key's thread that a keyed submission repeats. The store takes it for a conflict, because the threads differ. */
+export async function findRepeatedRun(
+  saver: Saver,
+  request: BoundRequest,
+  ports: Ports,
+): Promise<RunRecord | undefined> {
+  const stored = request.runId && !request.transaction ? await saver.getRun(request.runId) : undefined;
+  const isEqual = stored && stored.spec.inputHash === buildRunSpec(request, ports).inputHash;
+  return isEqual && belongsTo(stored.spec, request.context ?? {}) ? stored : undefined;
 }
