@@ -434,3 +434,28 @@ test.each([
   });
   expect([await resultOf(site), warningsOf(site)]).toEqual(["noted", [expect.stringContaining(named)]]);
 });
+
+test.each<[string, (ctx: NodeRunContext) => Promise<unknown>, (ctx: NodeRunContext) => unknown]>([
+  ["a plain timer", (ctx) => resolveAfter(ctx, 2_000, 0), () => undefined],
+  ["a sleep", (ctx) => ctx.sleep(2_000), () => undefined],
+  ["a task", (ctx) => ctx.task("hedge", () => 0), (ctx) => ctx.sleep(1_000)],
+])(
+  "a replay after a crash waits for a long plain timer beside a hung task that has lost to %s",
+  async (_, win, next) => {
+    let mailCount = 0;
+    const program = async (ctx: NodeRunContext) => {
+      await Promise.race([ctx.task("ask", () => new Promise(() => {})), win(ctx)]);
+      await resolveAfter(ctx, 45_000, 0);
+      await next(ctx);
+      await ctx.task("mail", () => ++mailCount);
+      return await ctx.waitForSignal("ok");
+    };
+    const site = await startFlow(program);
+    await site.ports.advance(50_000);
+    expect(mailCount).toBe(1);
+    await site.ports.settle(site.app.close({ drainMs: 0 }));
+    await site.deploy({ flow: workflow("flow", (_: unknown, ctx) => program(ctx)) });
+    await site.signal("r", "ok", "ada");
+    expect([await resultOf(site), mailCount]).toEqual(["ada", 1]);
+  },
+);
