@@ -75,9 +75,13 @@ describe("mTLS", () => {
 });
 
 it("the internal loopback port for HTTP/1.1 does not bypass mTLS", async () => {
-  await start({ ...worker, ca: authority });
   const { _getActiveHandles: handles } = process as unknown as { _getActiveHandles(): readonly unknown[] };
-  const inner = handles.call(process).filter((handle) => handle instanceof HttpServer && handle.listening);
+  // Another file in this process may still have a server open.
+  const earlier = new Set(handles.call(process));
+  await start({ ...worker, ca: authority });
+  const inner = handles
+    .call(process)
+    .filter((handle) => handle instanceof HttpServer && handle.listening && !earlier.has(handle));
   expect(inner).toHaveLength(1);
   const { port } = (inner[0] as HttpServer).address() as AddressInfo;
   const responded = new Promise((resolve, reject) => {
