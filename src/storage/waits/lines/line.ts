@@ -135,7 +135,9 @@ export class Line {
         suspects.length > 0 ||
         (decision.mustRepeat && (arrivals.length > 0 || (await hasEntries(this.#host.saver, this.id))));
       if (!mustRepeat) return { holders: decision.holders, active, successor: decision.successor };
-      round = [{ suspects }, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
+      // A line whose holder lends its permit looks full even if a descendant has room.
+      const next = { suspects, looksAtEntries: decision.mustRepeat };
+      round = [next, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
     }
   }
 
@@ -167,7 +169,8 @@ export class Line {
     const picker = new EntryPicker(storeOf(saver, this.id), this.id, head.rotation, pageSize);
     const granted: LineEntry[] = [];
     // A permit that stays free causes a look at the entries after the write. If none is expected, that look is enough.
-    const onlyFrees = freed > 0 && !successor && !head.rotation && requests.every(({ released }) => released);
+    const onlyFrees =
+      freed > 0 && !successor && !head.rotation && requests.every(({ released, arrival }) => released && !arrival);
     const mayGrant =
       !(onlyFrees && this.#wasEmpty) &&
       (freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries));
