@@ -72,7 +72,7 @@ export class ObservedRaces implements RaceObserver {
       call.races = [...(call.races ?? []), { race: enclosing, position: positions.get(call.slot)! }];
     const name = members.map((member) => (member instanceof ObservedPromise ? member.slot : ""));
     if (direct.length === 0) name.push(hidden.at(-1)!.slot);
-    return this.#follow(members, name, enclosing, positions, race);
+    return this.#follow(members, name, enclosing, hidden, positions, race);
   }
 
   /** Leaves each race that has a dropped call pending for good. A plain timer would otherwise win it, and continue the dropped function. */
@@ -89,6 +89,7 @@ export class ObservedRaces implements RaceObserver {
     members: readonly Promise<unknown>[],
     name: readonly string[],
     enclosing: EnclosingRace,
+    hidden: readonly Call[],
     positions: ReadonlyMap<string, number>,
     race: Race,
   ): Promise<unknown> {
@@ -107,6 +108,9 @@ export class ObservedRaces implements RaceObserver {
       // A winner that has no position started before the others.
       enclosing.winner = { index, position: positions.get(name[index]!) ?? branch?.position ?? -1 };
       this.#undecided.delete(enclosing);
+      // No member waits for a call that no code has awaited yet. It is other work, and so is the code that awaits it later.
+      for (const call of enclosing.state === "won" ? hidden : [])
+        if (!call.isAwaited) call.races = call.races!.filter((each) => each.race !== enclosing);
       for (const loser of enclosing.pending) onceAwaited(members[loser]!, () => (enclosing.isLoserAwaited = true));
       for (const markDecided of markers) markDecided(members[index]!);
       // A retry forgets a call's failure, and must then be free to get another winner.

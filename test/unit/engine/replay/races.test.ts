@@ -143,6 +143,19 @@ describe("a loser that hangs", () => {
     expect(await new TestThread().run(program)).toBe("quoted");
   });
 
+  test("is not confused with the work that follows a task which started beside the race", async () => {
+    const sent: string[] = [];
+    await new TestThread().run(async (ctx) => {
+      const price = ctx.task("price", () => resolveAfter(ctx, 10, 1));
+      const user = ctx.task("user", () => resolveAfter(ctx, 50, "ada"));
+      await Promise.race([price, resolveAfter(ctx, dayMs, 0)]);
+      const mail = async (to: string) => sent.push(await ctx.task("mail", () => resolveAfter(ctx, 600, to)));
+      void mail(await user);
+      await ctx.task("note", () => 1);
+    });
+    expect(sent).toEqual(["ada"]);
+  });
+
   test.each(races)("does not block a later signal: %s", async (_, race) => {
     const site = await startFlow(async (ctx) => (await race(ctx)) ?? (await ctx.waitForSignal("price")));
     await site.signal("r", "price", "40");
