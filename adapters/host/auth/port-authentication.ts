@@ -12,12 +12,13 @@ import { type JwtOptions, jwtAccess } from "./jwt.ts";
  * Authenticates against a file in the `parseTokens` format, reloading it when it changes. The file may become empty later, which
  * revokes its last token.
  *
- * @throws `InvalidArgument` if the file is invalid or has no token.
+ * @throws `InvalidArgument` if the file is invalid, or has no token while `mayBeEmpty` is false.
  */
-export function tokenFileAccess(path: string, logger: Logger): Access {
+export function tokenFileAccess(path: string, logger: Logger, mayBeEmpty = false): Access {
   let loadedVersion = fileVersion(path);
   const tokens = readTokens(path);
-  if (tokens.length === 0) throw invalid("tokens", `${path} has no token; add a line such as "app TOKEN read,run"`);
+  if (tokens.length === 0 && !mayBeEmpty)
+    throw invalid("tokens", `${path} has no token; add a line such as "app TOKEN read,run"`);
   let access = tokenAccess(tokens);
   return (headers) => {
     const currentVersion = fileVersion(path);
@@ -48,7 +49,7 @@ function fileVersion(path: string): string {
 /** Combines both methods: a token with two dots is verified as a JWT, and any other is looked up in the token file. */
 export function createAccess(options: { tokens?: string; jwt?: JwtOptions; logger: Logger }): Access | undefined {
   const { tokens, jwt, logger } = options;
-  const fileAccess = tokens === undefined ? undefined : tokenFileAccess(tokens, logger);
+  const fileAccess = tokens === undefined ? undefined : tokenFileAccess(tokens, logger, jwt !== undefined);
   const providerAccess = jwt && jwtAccess(jwt);
   if (!fileAccess || !providerAccess) return fileAccess ?? providerAccess;
   return (headers) =>

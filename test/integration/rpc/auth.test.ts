@@ -16,7 +16,7 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
-import { tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
+import { createAccess, tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
@@ -351,6 +351,8 @@ it.each(["", "\n# app TOKEN read\n"])(
     const { logger } = virtualPorts();
     writeFileSync(file, empty);
     expect(() => tokenFileAccess(file, logger)).toThrow(`${file} has no token`);
+    const jwt = { keys: { keys: [] }, issuer: "idp", audience: "runs" };
+    expect(createAccess({ tokens: file, jwt, logger })).toBeTypeOf("function");
     writeFileSync(file, `a ${token("a")} read`);
     const access = tokenFileAccess(file, logger);
     writeFileSync(file, empty);
