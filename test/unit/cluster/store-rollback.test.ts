@@ -5,9 +5,11 @@ import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { entrypoint, MemorySaver, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
+import { anyone } from "../../../src/run/run-record.ts";
 import { readCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { wakeRun } from "../../../src/storage/waits/wake-run.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { documentsTag, snapshotShard, snapshotStore } from "../../simulation/cluster/store-failovers.ts";
@@ -281,6 +283,26 @@ async function deployFirstVersion() {
   const { proc } = await cluster.addWorker("w0");
   return { cluster, first, second, proc, rollBack };
 }
+
+test("an answer does not undo a cancellation that has woken its run just before it is stored", async () => {
+  const { cluster, serve } = await setup();
+  const { runs } = serve((saver) => ({
+    waits: overrideMethods<Saver["waits"]>(saver.waits, {
+      async send(message) {
+        const run = (await saver.getRun("asking"))!;
+        await wakeRun(saver, run, { coordinator: anyone, atMs: 0, from: { ...run.state, cancelRequested: true } });
+        return await saver.waits.send(message);
+      },
+    }),
+  }));
+  await cluster.settle(runs.submit({ graph: "job", runId: "asking", input: "question" as never }));
+  await cluster.advance(500);
+
+  await cluster.settle(runs.resume({ threadId: "asking", answer: true }).catch(() => undefined));
+  await cluster.advance(30_000);
+
+  expect(cluster.runState("asking").status).toBe("cancelled");
+});
 
 test("a run moves to the next version although the registration of its own was lost", async () => {
   const { cluster, second, proc, rollBack } = await deployFirstVersion();

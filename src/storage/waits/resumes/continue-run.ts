@@ -256,7 +256,11 @@ class ResumeSender {
       !run.state.pause ||
       !takesAnyAnswer(target.head, questions ?? [], sentAtMs) ||
       (this.#resume.answer && !questions);
-    const sent = await this.#wake(due, address, false);
+    // If the run was no longer paused, the revision of `due` is that of another change, such as a cancellation, which a wake-up would undo.
+    const sent =
+      status === "interrupted"
+        ? await this.#wake(due, address, false)
+        : this.#describe(due, address, { isRepeat: false, hasWoken: false });
     return await this.#markSent(address, { ...sent, isAcceptable: !needsVerdict, answer: message.answer });
   }
 
