@@ -1,8 +1,8 @@
 /**
  * Stores the winners of a workflow's observed races, because a plain timer takes its time again in a replay and a task does not.
  *
- * A winner is stored just before the function's next call. If the function fails first, nothing has acted on that winner, and so a retry
- * may get another.
+ * A winner is stored just before the function's next call, or before the outcome of a loser, which would win the replay after a crash. If
+ * the function fails first, nothing has acted on that winner, and so a retry may get another.
  */
 import { patchRecordName } from "../../../storage/checkpoint/format/patch-records.ts";
 import { outsideBody } from "../../graph/nodes/body-context.ts";
@@ -34,6 +34,9 @@ export class RaceWinners {
   constructor(kernel: KernelState, ending: FunctionEnding) {
     this.#kernel = kernel;
     this.#ending = ending;
+    kernel.beforeStore = ({ slot }) => {
+      if (!ending.isClosed && [...this.#unsaved.values()].some(({ losers }) => losers?.includes(slot))) this.save();
+    };
   }
 
   /** Whether the replay waits for a plain winner. It must not pause meanwhile, because the first execution got further. */

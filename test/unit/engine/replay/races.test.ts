@@ -472,3 +472,19 @@ test.each<[string, (ctx: NodeRunContext) => Promise<unknown>, (ctx: NodeRunConte
     expect([await resultOf(site), mailCount]).toEqual(["ada", 1]);
   },
 );
+
+test.each([
+  ["finishes", () => "quoted"],
+  ["fails", () => Promise.reject(new Error("down"))],
+])("a plain timer stays the winner after a crash if its loser %s before the next call", async (_, end) => {
+  const program = async (ctx: NodeRunContext) => {
+    const asking = ctx.task("ask", () => resolveAfter(ctx, 4_000, 0).then(end));
+    const first = await Promise.race([asking, resolveAfter(ctx, 2_000, "late")]);
+    return await resolveAfter(ctx, 8_000, first);
+  };
+  const site = await startFlow(program);
+  await site.ports.advance(6_000);
+  await site.ports.settle(site.app.close({ drainMs: 0 }));
+  await site.deploy({ flow: workflow("flow", (_: unknown, ctx) => program(ctx)) });
+  expect(await resultOf(site)).toBe("late");
+});
