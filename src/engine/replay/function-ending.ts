@@ -126,7 +126,10 @@ export class FunctionEnding {
     const { unawaited } = this.#kernel;
     if (!this.#finishReturn) return false;
     const failure = unawaited!.findFailure();
-    if (!failure && !unawaited!.areFinished) return false;
+    if (!failure && !unawaited!.areFinished) {
+      unawaited!.limitWaitForLosers(this.#kernel.scheduleTurn);
+      return false;
+    }
     this.#finishReturn(failure);
     return true;
   }

@@ -135,7 +135,7 @@ describe("a loser that hangs", () => {
     ["after the winner", (ctx) => [quote(ctx), inTwoSteps(ctx), timer(ctx)]],
     ["beside a task", (ctx) => [inTwoSteps(ctx), ctx.task("quote", () => resolveAfter(ctx, 100, "quoted"))]],
     ["that hangs after the win", (ctx) => [quote(ctx), lateSecondStep(ctx)]],
-  ])("does not delay the return if a task has won: an async function %s", async (_, members) => {
+  ])("does not block the return if a task has won: an async function %s", async (_, members) => {
     const program: Program = async (ctx) => {
       const winner = await Promise.race(members(ctx));
       return await ctx.task("save", () => resolveAfter(ctx, 500, winner));
@@ -154,6 +154,19 @@ describe("a loser that hangs", () => {
       await ctx.task("note", () => 1);
     });
     expect(sent).toEqual(["ada"]);
+  });
+
+  test.each(["before", "after"])("is not confused with unawaited callbacks that start %s the winner", async (place) => {
+    const sent: string[] = [];
+    await new TestThread().run(async (ctx) => {
+      const mail = async (to: string) => sent.push(await ctx.task("mail", () => resolveAfter(ctx, 20_000, to)));
+      if (place === "before") ["ada", "bob"].forEach(mail);
+      const price = ctx.task("price", () => resolveAfter(ctx, 10, 1));
+      if (place === "after") ["ada", "bob"].forEach(mail);
+      const members = [price, resolveAfter(ctx, dayMs, 0)];
+      await Promise.race(place === "before" ? members.reverse() : members);
+    });
+    expect(sent).toEqual(["ada", "bob"]);
   });
 
   test.each(races)("does not block a later signal: %s", async (_, race) => {
