@@ -10,7 +10,7 @@ import { buildInterruptWrite } from "../records/checkpoints/pending-writes.ts";
 import { warnInRunLog } from "../scope/write-log-line.ts";
 import { type Call, isNeeded } from "./call.ts";
 import type { CallRunner } from "./call-runner.ts";
-import type { FunctionEnding } from "./function-ending.ts";
+import type { FunctionEnding } from "./ending/function-ending.ts";
 import { attributeInterrupt } from "./identity/paused-calls.ts";
 import { describeCall, manualSection } from "./identity/problems.ts";
 import type { KernelState } from "./kernel-state.ts";

@@ -5,7 +5,7 @@
  */
 
 import { type Call, isNeeded } from "./call.ts";
-import type { FunctionEnding } from "./function-ending.ts";
+import type { FunctionEnding } from "./ending/function-ending.ts";
 import { attributeInterrupt } from "./identity/paused-calls.ts";
 import type { KernelState } from "./kernel-state.ts";
 import { isFromEarlierRelease } from "./old-steps/earlier-rules.ts";

@@ -7,7 +7,7 @@
  * A replay behind a busy limiter looks the same and is correct, so the run halts only if nothing moves that could free it.
  */
 import { warnInRunLog } from "../scope/write-log-line.ts";
-import type { FunctionEnding } from "./function-ending.ts";
+import type { FunctionEnding } from "./ending/function-ending.ts";
 import { manualSection, refusal } from "./identity/problems.ts";
 import type { KernelState } from "./kernel-state.ts";
 import type { WorkflowActivity } from "./workflow-activity.ts";

@@ -3,7 +3,7 @@
  * attempt, and a replay takes over its outcome instead of starting it again. See `LingeringTasks`.
  */
 import { type Call, isLoser } from "../call.ts";
-import { isPause } from "../dropped-calls.ts";
+import { isPause } from "../ending/dropped-calls.ts";
 import { markLingered } from "../identity/lingered-calls.ts";
 import type { KernelState } from "../kernel-state.ts";
 

@@ -8,7 +8,7 @@
 import type { Race, RaceObserver } from "../../../run/globals/body/patch-race.ts";
 import { joinTick } from "../../scope/ticks.ts";
 import type { Call, EnclosingRace, RaceBranch } from "../call.ts";
-import type { FunctionEnding } from "../function-ending.ts";
+import type { FunctionEnding } from "../ending/function-ending.ts";
 import { ObservedPromise, onceAwaited } from "../identity/observed-promise.ts";
 import { SynchronousPass } from "../identity/synchronous-pass.ts";
 import type { KernelState } from "../kernel-state.ts";

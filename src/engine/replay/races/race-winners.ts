@@ -9,7 +9,7 @@ import { outsideBody } from "../../graph/nodes/body-context.ts";
 import { formatSlot, hashName } from "../../records/calls/slot.ts";
 import type { StoredWinner } from "../../records/calls/stored-winner.ts";
 import type { Call } from "../call.ts";
-import type { FunctionEnding } from "../function-ending.ts";
+import type { FunctionEnding } from "../ending/function-ending.ts";
 import { patchOrRollBack, refusal } from "../identity/problems.ts";
 import type { KernelState } from "../kernel-state.ts";
 

@@ -1,12 +1,12 @@
 /** Builds the interrupts with which a function pauses, and refuses a pause that would lose a signal or an answer. */
-import type { AgentmaticError } from "../../errors.ts";
-import { needsAnswer } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
-import type { Call } from "./call.ts";
-import { findChangedRace } from "./changed-race.ts";
-import { refusal } from "./identity/problems.ts";
-import type { KernelState } from "./kernel-state.ts";
-import { markPromiseRaces } from "./promise-races.ts";
+import type { AgentmaticError } from "../../../errors.ts";
+import { needsAnswer } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { GraphInterrupt, type Interrupt } from "../../graph/nodes/node-context.ts";
+import type { Call } from "../call.ts";
+import { findChangedRace } from "../changed-race.ts";
+import { refusal } from "../identity/problems.ts";
+import type { KernelState } from "../kernel-state.ts";
+import { markPromiseRaces } from "../promise-races.ts";
 
 /** Returns an error if a race has changed since an earlier execution. Call it only if every branch was blocked at the pause. */
 export function checkRaces(kernel: KernelState): AgentmaticError | undefined {

@@ -1,7 +1,7 @@
 /** Lets a draining worker leave a workflow to the next one. A workflow has no superstep boundary, so it stops before a new task. */
-import { AgentmaticError } from "../../errors.ts";
-import { InfrastructureError } from "../journal/infrastructure-error.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { InfrastructureError } from "../../journal/infrastructure-error.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
 
 export function mustHandOff({ options: { scope, location, within } }: TaskAttempt): boolean {
   return location.plan.functional === true && location.ns === "" && !within && scope.draining();

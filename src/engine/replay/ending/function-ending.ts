@@ -1,21 +1,21 @@
 /** Decides how a function ends. Once it returns, pauses or fails it is closed: its running calls finish, and no new one starts. */
-import { AgentmaticError } from "../../errors.ts";
-import { allowUnhandled } from "../../run/globals/allowed-rejections.ts";
-import { GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
-import { originalError } from "../records/calls/stored-error.ts";
-import { InvalidResumeValue } from "../records/requests/resume-validation.ts";
-import { attemptEndedError } from "../scope/cancellation-scope.ts";
-import { isControlFlowException, isHaltingRefusal } from "../scope/control-flow-exceptions.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
-import { inOwnTick } from "../scope/ticks.ts";
-import { type Call, isLoser, isNeeded } from "./call.ts";
-import { isFailure, isRefusal } from "./call-failures.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { allowUnhandled } from "../../../run/globals/allowed-rejections.ts";
+import { GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { originalError } from "../../records/calls/stored-error.ts";
+import { InvalidResumeValue } from "../../records/requests/resume-validation.ts";
+import { attemptEndedError } from "../../scope/cancellation-scope.ts";
+import { isControlFlowException, isHaltingRefusal } from "../../scope/control-flow-exceptions.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import { inOwnTick } from "../../scope/ticks.ts";
+import { type Call, isLoser, isNeeded } from "../call.ts";
+import { isFailure, isRefusal } from "../failures/call-failures.ts";
+import { isSleep } from "../identity/call-names.ts";
+import type { CallRequest, Outcome } from "../identity/call-request.ts";
+import type { KernelState } from "../kernel-state.ts";
 import { findUnwinding, isDropped, isPause, isQuestion, noteUnwinding } from "./dropped-calls.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
-import { isSleep } from "./identity/call-names.ts";
-import type { CallRequest, Outcome } from "./identity/call-request.ts";
-import type { KernelState } from "./kernel-state.ts";
 import { RefusedCalls } from "./refused-calls.ts";
 
 /** How long a branch in plain I/O may take to reach the interrupts whose answers seem unused. */

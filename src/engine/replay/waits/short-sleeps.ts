@@ -2,9 +2,9 @@
  * A pause costs a second run and a replay, so a workflow spends its short sleeps in memory. The sleep's outcome is stored first, with
  * its due time, and the function gets it at that time. A replay after a crash or hand-off thus waits only for the rest.
  */
-import { sleep } from "../../ports.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
-import type { CallRequest } from "./identity/call-request.ts";
+import { sleep } from "../../../ports.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import type { CallRequest } from "../identity/call-request.ts";
 
 const minPausedSleepMs = 1_000;
 /** A loop must pause sometimes, to free its slot and to reach a newer release. */

@@ -1,6 +1,6 @@
 /** A replayed failure runs none of the agents that its call had run, so its record holds what they had used. */
-import { nearestUsageTracker } from "../graph/nodes/usage-tracker-lookup.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
+import { nearestUsageTracker } from "../../graph/nodes/usage-tracker-lookup.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
 
 interface Tracker {
   snapshot(includes: (ns: string) => boolean): unknown;

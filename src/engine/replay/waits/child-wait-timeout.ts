@@ -1,5 +1,5 @@
 /** Stops the timeouts of a function, and of those around it, while they can do nothing but wait for children. */
-import type { TaskAttempt } from "../scope/task-attempt.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
 
 export class ChildWaitTimeout {
   readonly #attempt: TaskAttempt;

@@ -8,14 +8,14 @@
  * A running task may await a dropped call through an async helper, which the engine cannot see, and would then keep a question back for
  * ever. A question unwinds the function anyway, so the dropped calls throw too once the tasks have had some time.
  */
-import { needsAnswer } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
-import { InfrastructureError } from "../journal/infrastructure-error.ts";
-import { InvalidResumeValue } from "../records/requests/resume-validation.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
-import { isCurrentTick, joinTick } from "../scope/ticks.ts";
-import type { Call } from "./call.ts";
-import type { KernelState } from "./kernel-state.ts";
+import { needsAnswer } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { InfrastructureError } from "../../journal/infrastructure-error.ts";
+import { InvalidResumeValue } from "../../records/requests/resume-validation.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import { isCurrentTick, joinTick } from "../../scope/ticks.ts";
+import type { Call } from "../call.ts";
+import type { KernelState } from "../kernel-state.ts";
 
 /** The tick in which a workflow's dropped calls have thrown, and what they threw. */
 const unwindings: WeakMap<TaskAttempt, { readonly tick: number; readonly thrown: unknown }> = new WeakMap();

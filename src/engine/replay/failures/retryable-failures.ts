@@ -1,11 +1,11 @@
 /** Decides which of a function's failed calls run again in its retry: those that no other call has followed. */
-import { AgentmaticError } from "../../errors.ts";
-import { collectCauses } from "../records/calls/collect-causes.ts";
-import { originalError } from "../records/calls/stored-error.ts";
-import { tagErrorHint } from "../scope/wrap-node-errors.ts";
-import type { Call } from "./call.ts";
-import type { CallLog } from "./identity/call-log.ts";
-import { describeCall } from "./identity/problems.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { collectCauses } from "../../records/calls/collect-causes.ts";
+import { originalError } from "../../records/calls/stored-error.ts";
+import { tagErrorHint } from "../../scope/wrap-node-errors.ts";
+import type { Call } from "../call.ts";
+import type { CallLog } from "../identity/call-log.ts";
+import { describeCall } from "../identity/problems.ts";
 
 /** Follows the call's name in the error of a run that a final failure has ended. Stored runs are recognized by it, so never change it. */
 export const finalFailureHint = "again, because another call followed its failure";

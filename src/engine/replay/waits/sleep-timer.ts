@@ -1,5 +1,5 @@
-import type { Interrupt } from "../graph/nodes/node-context.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
 
 /**
  * Calls `wake` at the end of a sleep, and returns a function that cancels that. A stored run needs the timer only while other work

@@ -2,14 +2,14 @@
  * Counts the calls of a closed function. After too many they stay pending instead of throwing, so that a loop that catches every error
  * cannot block the process.
  */
-import { currentBranch, enterBranch } from "../graph/nodes/body-context.ts";
-import { hashArguments } from "../records/calls/stored-call.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
-import { canSeeTicks } from "../scope/ticks.ts";
-import type { CallRequest } from "./identity/call-request.ts";
-import { manualSection } from "./identity/problems.ts";
-import { locate } from "./identity/replay-warning.ts";
-import { SynchronousPass } from "./identity/synchronous-pass.ts";
+import { currentBranch, enterBranch } from "../../graph/nodes/body-context.ts";
+import { hashArguments } from "../../records/calls/stored-call.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import { canSeeTicks } from "../../scope/ticks.ts";
+import type { CallRequest } from "../identity/call-request.ts";
+import { manualSection } from "../identity/problems.ts";
+import { locate } from "../identity/replay-warning.ts";
+import { SynchronousPass } from "../identity/synchronous-pass.ts";
 
 /** The limit in a paused workflow. It counts each async branch separately, because every job in a limiter's queue has to give back its slot. */
 const maxPerBranch = 20;

@@ -2,10 +2,10 @@
  * Lets a woken workflow consume further signals from its mailbox without pausing, since a pause costs a wake-up and a replay. The workflow
  * stores the same `resume` write as a wake-up would, and then repeats the wait, which finds its signal in that write.
  */
-import type { Interrupt } from "../graph/nodes/node-context.ts";
-import { buildInterruptWrite } from "../records/checkpoints/pending-writes.ts";
-import type { TaskAttempt } from "../scope/task-attempt.ts";
-import { isFromEarlierRelease } from "./old-steps/earlier-rules.ts";
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import { buildInterruptWrite } from "../../records/checkpoints/pending-writes.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import { isFromEarlierRelease } from "../old-steps/earlier-rules.ts";
 import { maySkipPause } from "./short-sleeps.ts";
 
 /**

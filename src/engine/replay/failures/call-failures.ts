@@ -1,6 +1,6 @@
 /** Distinguishes the failures of calls from the exceptions with which the engine stops them. */
-import type { AgentmaticError } from "../../errors.ts";
-import { isControlFlowException, isHaltingRefusal, isReplayRefusal } from "../scope/control-flow-exceptions.ts";
+import type { AgentmaticError } from "../../../errors.ts";
+import { isControlFlowException, isHaltingRefusal, isReplayRefusal } from "../../scope/control-flow-exceptions.ts";
 
 /** Whether `thrown` is a call's own failure, as opposed to control flow or a replay refusal. */
 export function isFailure(thrown: unknown): boolean {
