@@ -1,6 +1,10 @@
 /**
- * Does for the run's record and messages what a commit of the root graph requires, whichever runtime makes it. The first such commit
- * accepts the attempt's request. Each one consumes the delivered messages, and a pausing one stores what ends the pause.
+ * Hooks into each commit of the root graph, for native and hosted graphs alike, to keep the run's record and messages in step with it:
+ *
+ * - Before the first commit, it accepts the attempt's request. New input ends the paused run that it replaces, and a resume is noted in the
+ *   record.
+ * - To every commit, it adds the messages that the attempt has consumed, which the store deletes in the same write.
+ * - To a commit that pauses the run, it adds the `Pause`, which tells the store when to wake it.
  */
 
 import { errorValue } from "../../errors.ts";

@@ -107,7 +107,7 @@ export class RunStarter {
       version === undefined
         ? await rejections.watch(resolveGraphVersion(this.#coordinator, name, runFields.threadId, last))
         : { name, version };
-    // A schedule's tick has no sender to refuse.
+    // Only a schedule's tick has `deletionMarkers`. It skips this check, because no caller would receive the error.
     if (runFields.kind === "input" && !options.encoded && !runFields.deletionMarkers)
       await checkBypassesNoRule(this.#coordinator, graph, runFields.threadId, options);
     const { context, whenBusy, webhook, events = [] } = options;
@@ -157,6 +157,7 @@ export class RunStarter {
     if (webhook !== undefined) this.#options.webhooks?.onRunEnded(runId, webhook);
   }
 
+  /** Hands the request to the coordinator, then records the run's events in a feed and watches for its end if it has a webhook. */
   async accept(request: BoundRequest): Promise<StartedRun> {
     checkValueCount("input", request.input);
     const handle = await (request.events.length > 0 && continuesWork(request)

@@ -24,6 +24,8 @@ export async function wakeRun(saver: Saver, run: RunRecord, options: WakeOptions
   const { coordinator, atMs, spec } = options;
   const paused = { ...(options.from ?? run.state), revision: run.state.revision };
   const woken = await saver.waits.replaceRun(run, { state: wokenState(paused, coordinator, atMs), spec, active: true });
+  // The first write fails if the thread is busy or the revision is out of date. The second tells them apart, since only the latter fails
+  // it.
   const stored =
     woken || options.onlyIfFree ? woken : await saver.waits.replaceRun(run, { state: dueState(paused), spec });
   if (stored) announceThreadChange(saver, run.spec.threadId);

@@ -1,5 +1,5 @@
 /**
- * A pause costs a second run and a replay, so a workflow spends its short sleeps in memory. The sleep's outcome is stored first, with
+ * A pause costs a wake-up and a replay, so a workflow spends its short sleeps in memory. The sleep's outcome is stored first, with
  * its due time, and the function gets it at that time. A replay after a crash or hand-off thus waits only for the rest.
  */
 import { sleep } from "../../../ports.ts";

@@ -1,6 +1,10 @@
 /**
- * Implements `submit(input, { signal })` (docs/internals/lines.md). A signal for a key's unfinished run carries its submission. If that run
- * succeeds without taking it, the run keeps its key until the submission has been admitted.
+ * Implements `submit(input, { signal })` (docs/internals/lines.md). If the key is free, admission stores the signal and then a new run.
+ * Otherwise the signal joins the key's unfinished run, which may succeed without ever waiting for it. So that it is not lost:
+ *
+ * 1. The sender marks that run with `passesSignals`, stores a receipt, and sends the signal with a copy of its submission.
+ * 2. A marked run that succeeds keeps its key while such a signal is unconsumed.
+ * 3. `passOn` starts a new run from the first signal's submission, copies the signals to it, and deletes the originals.
  */
 
 import { AgentmaticError, invalid } from "../../../../errors.ts";
@@ -55,7 +59,7 @@ const permanentCodes = ["InvalidArgument", "AlreadyExists", "NotFound"] as const
 
 export class SignalAdmission {
   readonly #host: SignalHost;
-  /** By run ID. */
+  /** The calls of `passOn` that are in progress, by the ID of the succeeded run. */
   readonly #passing: Map<string, Promise<void>> = new Map();
 
   constructor(host: SignalHost) {
