@@ -1,6 +1,6 @@
 /**
- * A submission whose signal joins a run stores no run of its own. Its receipt names the run that it has joined, so that a repetition
- * finds the signal there even after that run has ended. A receipt is deleted with that run's thread.
+ * The receipt of a submission with a signal names the one run that gets the signal. A repetition finds the signal there even after that run
+ * has ended, and a stalled first try cannot choose another run. A receipt is deleted with that run's thread.
  */
 
 import type { Ports } from "../../../ports.ts";
@@ -24,15 +24,27 @@ export function receiptKeyOf(address: string, name: string, idempotencyKey: stri
   return `${prefix}${zoned(zoneOf(address), hashJson([address, name, idempotencyKey], 32))}`;
 }
 
-/** Returns the ID of the run that the submission has joined. The sender may have died before it sent the signal. */
+/** Returns the ID of the chosen run. The sender may have died before it sent the signal or stored that run. */
 export async function readReceiverId(saver: Saver, key: DocumentKey): Promise<string | undefined> {
   const document = await saver.getDocument(key);
   return document && describeReceipt(document).threadId;
 }
 
-export function writeReceipt(saver: Saver, key: DocumentKey, threadId: string, ports: Ports): Promise<void> {
-  const receipt = { threadId, usedAtMs: ports.clock.wallMs() };
-  return updateIndexedValue<Receipt>(saver, key, ports, indexFieldsOf, () => receipt);
+/** Makes `threadId` the receiver, unless another try has changed the receipt since it named `knownId`. Returns whether it is the receiver. */
+export async function chooseReceiver(
+  saver: Saver,
+  key: DocumentKey,
+  knownId: string | undefined,
+  threadId: string,
+  ports: Ports,
+): Promise<boolean> {
+  let isChosen = false;
+  await updateIndexedValue<Receipt>(saver, key, ports, indexFieldsOf, (stored) => {
+    const isUnchanged = stored?.threadId === knownId;
+    isChosen = isUnchanged || stored?.threadId === threadId;
+    return isUnchanged ? { threadId, usedAtMs: ports.clock.wallMs() } : undefined;
+  });
+  return isChosen;
 }
 
 export function describeReceipt(document: StoredDocument): Receipt & IndexFields {

@@ -28,7 +28,7 @@ import {
   repeatsWaitingSignal,
   sendSignal,
 } from "../../../../storage/waits/messages/send-signal.ts";
-import { readReceiverId, receiptKeyOf, writeReceipt } from "../../../../storage/waits/messages/signal-receipts.ts";
+import { chooseReceiver, readReceiverId, receiptKeyOf } from "../../../../storage/waits/messages/signal-receipts.ts";
 import {
   encodeMessage,
   mayPassSignals,
@@ -56,6 +56,9 @@ type JoiningSignal = Required<Omit<OutgoingSignal, "threadId" | "runId">>;
 
 /** No later try can admit a submission that has failed with one of these. */
 const permanentCodes = ["InvalidArgument", "AlreadyExists", "NotFound"] as const;
+
+/** Stops the admission of a new run, because a simultaneous repetition has sent the signal to another run. */
+class ReceiverChanged extends Error {}
 
 export class SignalAdmission {
   readonly #host: SignalHost;
@@ -88,9 +91,25 @@ export class SignalAdmission {
     const joining = { name, payload, options, submission };
     const receiptKey = receiptKeyOf(threadId, name, options.idempotencyKey);
     for (;;) {
-      const earlier = await this.#findReceiver(await readReceiverId(saver, receiptKey), joining);
-      if (earlier) return { record: earlier, created: false, isJoined: true };
-      const admitted = await admit({ ...request, sendSignals });
+      const knownId = await readReceiverId(saver, receiptKey);
+      const choose = (receiverId: string) => chooseReceiver(saver, receiptKey, knownId, receiverId, ports);
+      const known = knownId === undefined || knownId === runId ? undefined : await saver.getRun(knownId);
+      if (known && (await this.#sendAgain(known, joining))) return { record: known, created: false, isJoined: true };
+      const successor = known && (await saver.getRun(passedRunIdOf(known.spec), { omitInput: true }));
+      if (successor) {
+        await choose(successor.spec.runId);
+        continue;
+      }
+      const startWithSignal = async () => {
+        if (!(await choose(runId))) throw new ReceiverChanged();
+        await sendSignals();
+      };
+      // An earlier try that has chosen to start a run may still store it, so this one must not join another run.
+      const own = { ...request, sendSignals: startWithSignal, ...(knownId === runId && { whenBusy: "hold" as const }) };
+      const admitted = await admit(own).catch((thrown: unknown) => {
+        if (!(thrown instanceof ReceiverChanged)) throw thrown;
+      });
+      if (!admitted) continue;
       const { record } = admitted;
       if (!admitted.isJoined) {
         if (!admitted.created) await sendSignals();
@@ -98,21 +117,17 @@ export class SignalAdmission {
       }
       // The earlier signals come first.
       if (record.state.status === "succeeded") await this.passOn(record);
-      else if (await this.#noteSignal(record)) {
-        await writeReceipt(saver, receiptKey, record.spec.runId, ports);
+      else if ((await this.#noteSignal(record)) && (await choose(record.spec.runId)))
         if (await this.#send(record, joining)) return admitted;
-      }
     }
   }
 
-  /** Sends a repeated signal to the run that its receipt names. Returns that run, unless it has ended without ever getting the signal. */
-  async #findReceiver(runId: string | undefined, signal: JoiningSignal): Promise<RunRecord | undefined> {
+  /** Sends a repeated signal to the run that its receipt names. Returns false if that run has ended, and has neither taken nor kept it. */
+  async #sendAgain(run: RunRecord, signal: JoiningSignal): Promise<boolean> {
     const { saver, enforcer } = this.#host;
-    const run = runId === undefined ? undefined : await saver.getRun(runId);
-    if (!run) return undefined;
     await enforcer.checkRunReader(run.spec);
     const isWaiting = await repeatsWaitingSignal(saver, { ...signal, threadId: run.spec.threadId });
-    return isWaiting || (await this.#send(run, signal)) ? run : undefined;
+    return isWaiting || (await this.#send(run, signal));
   }
 
   /** Returns false if the run has ended without having this signal. */
