@@ -12,7 +12,7 @@ import {
   KeyRing,
   ThreadExpiry,
 } from "../../../src/storage/savers.ts";
-import { receiptKeyOf, writeReceipt } from "../../../src/storage/waits/messages/signal-receipts.ts";
+import { chooseReceiver, receiptKeyOf } from "../../../src/storage/waits/messages/signal-receipts.ts";
 import { collect } from "../../support/collect.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
@@ -75,7 +75,8 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   for (const { tenant, tag } of people) {
     const run = { runId: `${tenant}/${tag}-2`, threadId: `${tenant}/${tag}-asleep` };
     await storeTimerTask(saver, run, { kind: "discard", createdAtMs: 0 }, portsAt(Date.now));
-    await writeReceipt(saver, receiptKeyOf(run.threadId, "message", "key"), run.threadId, portsAt(Date.now));
+    const receiptKey = receiptKeyOf(run.threadId, "message", "key");
+    await chooseReceiver(saver, receiptKey, undefined, run.threadId, portsAt(Date.now));
   }
   // A new collection fails here until the application writes to it. Markers exist only during a deletion.
   expect(await usedPrefixes(saver, allPrefixes)).toEqual(
