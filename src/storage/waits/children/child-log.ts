@@ -8,6 +8,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
+import { zoned, zoneOf } from "../../../run/ids.ts";
 import type { ParentRef } from "../../../run/run-record.ts";
 import { type DocumentKey, type DocumentWrite, writeDocument } from "../../../run/store/collections.ts";
 import { storeOf, type ZonedDocuments } from "../../../run/store/document-index.ts";
@@ -131,6 +132,11 @@ export class ChildLog {
   /** Returns the ID of the child's run, which is also that of its thread. */
   idOf({ index }: Pick<Child, "index">): string {
     return this.#idPrefix + index;
+  }
+
+  /** Returns the ID that the run of a `ctx.submit` gets unless its caller has chosen one. */
+  submittedRunIdOf({ start: { submissionId } }: Child, tenant: string | undefined): string {
+    return zoned(zoneOf(this.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
   }
 
   find(childId: string): Child | undefined {
