@@ -112,11 +112,6 @@ export class CancellationScope {
     this.#abortsAtEnd = true;
   }
 
-  /** Aborts the signal even if the scope has ended, for work that has outlived it. */
-  abortLeftWork(reason: unknown): void {
-    if (this.#stopped) this.#controller?.abort(reason);
-  }
-
   throwIfStopped(): void {
     if (this.#stopped) throw this.#reason;
   }

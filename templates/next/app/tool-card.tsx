@@ -1,17 +1,9 @@
 import type { UIMessage } from "@ai-sdk/react";
-import { Fragment, type ReactNode } from "react";
+import { Fragment } from "react";
 import { describeTool } from "../public/describe.js";
+import type { MessageProps } from "./message.tsx";
 
-/** What a card needs of the message that it is part of. */
-export interface CardContext {
-  message: UIMessage;
-  /** Set until the server has the user's message, or the decisions in an assistant message. */
-  delivery: "sending" | "unsent" | undefined;
-  onDecision(decision: { id: string; approved: boolean }): void;
-  unsentButtons: ReactNode;
-}
-
-interface Props extends CardContext {
+interface Props extends MessageProps {
   part: Extract<UIMessage["parts"][number], { toolCallId: string }>;
 }
 

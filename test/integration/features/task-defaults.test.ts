@@ -75,7 +75,8 @@ describe("mapError", () => {
 });
 
 describe("a rate limit in a workflow", () => {
-  const limit = { name: "edits", requests: { perMinute: 1, burst: 2 }, maxWaitMs: 0 };
+  // The bucket keeps a fraction of its burst in reserve, so it holds two requests.
+  const limit = { name: "edits", requests: { perMinute: 1, burst: 3 }, maxWaitMs: 0 };
 
   it.each([
     ["sharedLimit", { sharedLimit: limit }],

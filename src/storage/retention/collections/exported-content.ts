@@ -124,10 +124,7 @@ export function exportMessage(message: StoredMessage): object {
       ...(submission && { submission }),
     };
   }
-  const sent = pick(message, "id", "runId", "sentAtMs");
-  if (message.type === "resume") return { ...sent, input: valueToJson(message.input) };
-  const { outcome } = message;
-  return { ...sent, outcome: outcome && valueToJson("result" in outcome ? outcome.result : outcome.failure) };
+  return { ...pick(message, "id", "runId", "sentAtMs"), input: valueToJson(message.input) };
 }
 
 export function exportResumeAlias(document: StoredDocument): object {

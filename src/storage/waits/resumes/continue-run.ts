@@ -256,11 +256,7 @@ class ResumeSender {
       !run.state.pause ||
       !takesAnyAnswer(target.head, questions ?? [], sentAtMs) ||
       (this.#resume.answer && !questions);
-    // If the run was no longer paused, the revision of `due` is that of another change, such as a cancellation, which a wake-up would undo.
-    const sent =
-      status === "interrupted"
-        ? await this.#wake(due, address, false)
-        : this.#describe(due, address, { isRepeat: false, hasWoken: false });
+    const sent = await this.#wake(due, address, false);
     return await this.#markSent(address, { ...sent, isAcceptable: !needsVerdict, answer: message.answer });
   }
 
@@ -362,8 +358,7 @@ class ResumeSender {
     const { coordinator } = this.#options;
     const from = withVersion(run, run.state, this.#resume.spec.graph.version);
     const atMs = this.#host.ports.clock.wallMs();
-    const onlyIfFree = from === run.state;
-    const woken = await wakeRun(this.#saver, run, { coordinator, atMs, from, onlyIfFree }).catch(() => undefined);
+    const woken = await wakeRun(this.#saver, run, { coordinator, atMs, from }).catch(() => undefined);
     return this.#describe(woken ?? run, address, { isRepeat, hasWoken: woken?.state.status === "queued" });
   }
 

@@ -26,7 +26,6 @@ const batches = new Set([
   "putWrites",
   "putWritesAndDocuments",
   "renew",
-  "replaceActiveRuns",
   "sendMessages",
   "wake",
   "writeDocuments",

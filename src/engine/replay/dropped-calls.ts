@@ -1,0 +1,38 @@
+/**
+ * Decides which calls stay pending when a workflow's run pauses. The function is then dropped where it waits, and its `catch` and `finally`
+ * blocks run only in the replay that gets past them.
+ *
+ * A task still throws the pause, because a limiter that runs share must get its slot back. Nodes, tasks, tools and turns always unwind,
+ * because they may hold connections.
+ */
+import { type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
+import { InfrastructureError } from "../journal/infrastructure-error.ts";
+import { InvalidResumeValue } from "../records/requests/resume-validation.ts";
+import type { Call } from "./call.ts";
+import type { KernelState } from "./kernel-state.ts";
+
+/** Whether the call stays pending instead of throwing `closedBy`, the exception that has closed its function. */
+export function isDropped(kernel: KernelState, call: Call, closedBy: unknown, isHandingOff: boolean): boolean {
+  const { attempt, open } = kernel;
+  // A task that awaits the call has to unwind.
+  if (!attempt.isWorkflowFunction || call.awaitingTasks) return false;
+  // A change of residency also hands a run off, but the process and its limiters then go on.
+  const isWorkerClosing = attempt.options.scope.drainLeftMs?.() !== undefined;
+  if (isWorkerClosing && (isHandingOff || closedBy instanceof InfrastructureError)) return true;
+  if (!isPause(closedBy)) return false;
+  const { kind } = call.request;
+  return kind === "wait" || (kind === "subgraph" && areOnlyWaits(open.paused.get(call) ?? []));
+}
+
+/** An invalid answer leaves the run paused too. */
+export function isPause(thrown: unknown): boolean {
+  return isGraphInterrupt(thrown) || thrown instanceof InvalidResumeValue;
+}
+
+/** A subgraph that has stopped at a breakpoint has no interrupts. */
+function areOnlyWaits(interrupts: readonly Interrupt[]): boolean {
+  const isChildQuestion = (id: string) => id.includes("/child-");
+  const isWait = ({ id, wait }: Interrupt) =>
+    wait ? !wait.retry && (wait.kind !== "deadline" || wait.race !== undefined) : isChildQuestion(id);
+  return interrupts.length > 0 && interrupts.every(isWait);
+}
