@@ -150,7 +150,12 @@ async function bundleStandaloneClient(folder: string): Promise<OutputChunk> {
  */
 function appChunks(folder: string, entries: readonly string[]): (id: string, modules: Modules) => string | null {
   const isInAdapters = (id: string) => id.startsWith(join(folder, "adapters"));
-  const waitPaths = ["src/storage/waits", "src/run/residency/audit", "src/run/store", "src/run/derive-run-id"];
+  const waitPaths = [
+    "src/storage/waits",
+    "src/run/residency/audit",
+    "src/run/store",
+    "src/run/derived-ids/derive-run-id",
+  ];
   let names: Map<string, string> | undefined;
   const assignNames = (modules: Modules) => {
     const neededByAny = (files: readonly string[]) =>

@@ -2,6 +2,9 @@
 // Runs a program as `exec` would: it shares the terminal, receives the signals and decides the exit status.
 import { spawn } from "node:child_process";
 
+/** @type {NodeJS.Signals[]} */
+const forwardedSignals = ["SIGINT", "SIGTERM", "SIGHUP"];
+
 /**
  * @param {string} command program to run
  * @param {string[]} args its arguments
@@ -10,7 +13,7 @@ import { spawn } from "node:child_process";
  */
 export function delegateTo(command, args, env) {
   const child = spawn(command, args, { stdio: "inherit", env });
-  for (const signal of /** @type {const} */ (["SIGINT", "SIGTERM", "SIGHUP"])) {
+  for (const signal of forwardedSignals) {
     process.on(signal, () => {
       // The terminal already sent Ctrl-C to the child. A second SIGINT would force it to exit.
       if (signal !== "SIGINT" || !process.stdin.isTTY) child.kill(signal);
@@ -22,6 +25,8 @@ export function delegateTo(command, args, env) {
   });
   child.on("exit", (code, signal) => {
     if (!signal) process.exit(code ?? 1);
+    // A program that is killed, for example for lack of memory, cannot say so itself.
+    if (!forwardedSignals.includes(signal)) console.error(`${command} was killed by ${signal}.`);
     process.removeAllListeners(signal);
     process.kill(process.pid, signal);
   });

@@ -1,6 +1,6 @@
 // Builds the manual into site/dist, and serves it on this machine. `--build` only builds it.
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -30,7 +30,15 @@ export async function checkSiteTypes(): Promise<Outcome> {
 
 export async function serveSite(output: string, port: number): Promise<{ url: string; server: Server }> {
   const { fetch } = new Hono()
+    .use(async (c, next) => {
+      // A folder's index has relative links, which work only under an address that ends with a slash.
+      const { path } = c.req;
+      return !path.endsWith("/") && existsSync(join(output, path, "index.html"))
+        ? c.redirect(`${path}/`)
+        : await next();
+    })
     .use(serveStatic({ root: output }))
+    .use(serveStatic({ root: output, rewriteRequestPath: (path) => `${path}.html` }))
     .notFound((c) => c.html(readFileSync(join(output, "404.html"), "utf8"), 404));
   const server = serve({ fetch, hostname: "127.0.0.1", port, overrideGlobalObjects: false }) as Server;
   await once(server, "listening");

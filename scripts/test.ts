@@ -92,6 +92,7 @@ async function runTests(): Promise<Counts> {
     if (hasBudget) report.testResults = report.testResults.flatMap(ignoreInterruption);
     if (report.testResults.length === 0 && mode === "quick")
       console.log(`No test file without tools matches. Try: npm run test:integration -- ${vitestArgs.join(" ")}`);
+    if (mode === "integration" && !isFiltered) printSlowestFiles(report);
     const counts = count(report);
     printFailures(listFailures(report));
     // Errors outside every test (a leaked rejection, no test file found) have no count of their own.
@@ -125,6 +126,15 @@ function listFailures({ testResults }: Report): Failure[] {
     if (failed.length === 0) return status === "failed" ? [{ title: file, text: message }] : [];
     return failed.map((test) => ({ title: `${file}: ${test.fullName}`, text: test.failureMessages?.[0] ?? "" }));
   });
+}
+
+/** A CI machine keeps no file, and often only the end of its log. */
+function printSlowestFiles({ testResults }: Report): void {
+  const slowest = testResults
+    .map(({ name, startTime, endTime }) => ({ file: relative(root, name), ms: endTime - startTime }))
+    .sort((a, b) => b.ms - a.ms)
+    .slice(0, 30);
+  console.log(`The slowest files: ${slowest.map(({ file, ms }) => `${file} ${Math.round(ms / 1_000)} s`).join(", ")}`);
 }
 
 function count(report: Report): Counts {

@@ -9,20 +9,20 @@ export type { ChildrenPage, ChildView, ListChildrenRequest } from "../../src/run
 export { dataApiOf } from "../../src/run/api/data-api-of.ts";
 export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.ts";
 export type {
-  ConfirmedRepairOptions,
-  RepairOptions,
-  RepairPreview,
-  RepairResult,
-} from "../../src/run/api/repair-api.ts";
-export type {
   PlannedRepair,
   RepairOutcome,
   RepairPlan,
   RepairPlanOptions,
   RepairProgress,
-} from "../../src/run/api/repair-planner.ts";
-export type { RepairRequest } from "../../src/run/api/repair-runs.ts";
-export { applyRepairs, previewRepairs } from "../../src/run/api/repair-runs.ts";
+} from "../../src/run/api/repair/repair-planner.ts";
+export type { RepairRequest } from "../../src/run/api/repair/repair-runs.ts";
+export { applyRepairs, previewRepairs } from "../../src/run/api/repair/repair-runs.ts";
+export type {
+  ConfirmedRepairOptions,
+  RepairOptions,
+  RepairPreview,
+  RepairResult,
+} from "../../src/run/api/repair-api.ts";
 export type {
   DiscardedCall,
   RetryFrom,

@@ -43,7 +43,7 @@ import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
 import type { FormatAccess } from "../../src/storage/checkpoint/store-format.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { ThreadNotifier } from "../../src/storage/checkpoint/thread-notifier.ts";
-import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
+import { KeyedMutex } from "../../src/util/concurrency/keyed-mutex.ts";
 import { ignoreOlderFormatInMigration } from "../host/config/migration-switch.ts";
 import { ScriptClient } from "./connection/script-client.ts";
 import type { Transport } from "./connection/transport-interface.ts";

@@ -7,8 +7,8 @@ import { DueTimeListeners } from "../../src/storage/checkpoint/due-time-listener
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
+import { KeyedMutex } from "../../src/util/concurrency/keyed-mutex.ts";
 import { createLruCache, type LruCache } from "../../src/util/create-lru-cache.ts";
-import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { OldRecordReporter } from "../host/old-record-reporter.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";

@@ -5,7 +5,7 @@ import { basename, dirname, join, posix, resolve } from "node:path";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 import { isLoopback } from "../../adapters/host/network/address.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
-import { keyName } from "../../src/util/client-keys.ts";
+import { keyName } from "../../src/util/secrets/client-keys.ts";
 import {
   type ImageSettings,
   isProjectConfig,

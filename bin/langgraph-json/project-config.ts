@@ -7,6 +7,7 @@ import { isObject } from "../../src/run/request/field-validators.ts";
 import { maxTtlMs, type ThreadTtl } from "../../src/run/store/thread-record.ts";
 import type { ConfigurableHeaders } from "../../src/server/langgraph-api/request/configurable-headers.ts";
 import type { StoreTtl } from "../../src/storage/long-term-store/long-term-store.ts";
+import { locateJsonError } from "../settings/locate-json-error.ts";
 import { findUnsupportedKeys, routeGroups, type UnsupportedKey } from "./unsupported-keys.ts";
 
 type Section = Readonly<Record<string, unknown>>;
@@ -102,10 +103,8 @@ function readJson(path: string): unknown {
   const text = readTextFile(path, "langgraph.json");
   try {
     return JSON.parse(text);
-  } catch (thrown) {
-    // The parser's message may quote the file, which can hold secrets under `env`.
-    const [position = ""] = / \(line \d+ column \d+\)/.exec((thrown as SyntaxError).message) ?? [];
-    throw configError(path, `is not valid JSON${position}`);
+  } catch {
+    throw configError(path, `is not valid JSON at ${locateJsonError(text)}`);
   }
 }
 

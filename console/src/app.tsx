@@ -13,7 +13,7 @@ import {
 import { type ReactNode, useState } from "react";
 import { hasCode, hasToken, setToken } from "./api/client.ts";
 import { useGraphs, usePermissions } from "./api/queries.ts";
-import { DialogHost } from "./components/action-dialog.tsx";
+import { DialogHost } from "./components/dialogs/action-dialog.tsx";
 import { ErrorBoundary } from "./components/error-boundary.tsx";
 import { InboxCount } from "./components/inbox-count.tsx";
 import { OutcomeList } from "./components/outcome-list.tsx";

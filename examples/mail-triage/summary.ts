@@ -17,6 +17,19 @@ export function isClean({ lost, committedTwice, finishedTasksRerun, vanished }: 
   return lost + committedTwice + finishedTasksRerun + vanished === 0;
 }
 
+/** Says how the guarantee was broken. */
+export function violationLine({ lost, committedTwice, finishedTasksRerun, vanished }: Report): string {
+  return `The check failed: ${lost} runs lost, ${committedTwice} supersteps committed twice, ${finishedTasksRerun} finished tasks run again, ${vanished} committed writes lost`;
+}
+
+/** Formats an error with the errors behind it, which often have the real cause. */
+export function describeError(error: unknown): string {
+  if (!(error instanceof Error)) return String(error);
+  const own = error.message || error.name;
+  const causes: unknown[] = error instanceof AggregateError ? error.errors : error.cause ? [error.cause] : [];
+  return [own, ...causes.map(describeError).filter((cause) => !own.includes(cause))].join("\nCaused by: ");
+}
+
 /** Formats the report for the terminal. */
 export function summary({ report, tickets, kills, freezes, unfenced, seconds }: SummaryFacts): string {
   const { accuracy, measured } = report;
@@ -38,7 +51,7 @@ export function summary({ report, tickets, kills, freezes, unfenced, seconds }: 
   ].join("\n");
 }
 
-/** Formats the last line of output: `RESULT ` and a JSON object whose leading fields have a stable order. */
+/** Formats the last line of standard output: `RESULT ` and a JSON object whose leading fields have a stable order. */
 export function resultLine({ report, tickets, store, seconds }: SummaryFacts): string {
   const { accepted, finished, lost, committedTwice, finishedTasksRerun, handoffs, handoffP50Ms, handoffP99Ms } = report;
   const { runsPerSecond, stepsPerSecond, accuracy, ...more } = report;

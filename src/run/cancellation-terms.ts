@@ -28,6 +28,11 @@ export function toCancellationTerms(selection: Selection): string[] {
   );
 }
 
+/** Returns the term that every run has except this one. */
+export function toExclusionTerm(runId: string): string {
+  return `!${hashJson({ runId }, termLength)}`;
+}
+
 export function isSelected(run: RunRecord, terms: CancellationTerms): boolean {
   const lines = placesOf(run).map(({ line }) => line);
   return hasTerms(run.spec, lines, terms);
@@ -53,5 +58,5 @@ export function hasTerms(spec: RunSpec, lines: readonly string[], terms: Cancell
     ...lines.flatMap((line) => toCancellationTerms({ line })),
     ...(spec.terms?.split(" ") ?? []),
   ];
-  return terms.every((term) => own.includes(term));
+  return terms.every((term) => (term.startsWith("!") ? term !== toExclusionTerm(spec.runId) : own.includes(term)));
 }

@@ -38,3 +38,9 @@ export function runIdBypassError(graph: string): AgentmaticError {
   const text = `Workflow "${graph}" computes its run ID from its input, which only a process with its code can do. Pass a runId, or submit through an app that lists the workflow.`;
   return new AgentmaticError("InvalidArgument", text, { details: { field: "runId", reason: "has-run-id" } });
 }
+
+/** A schedule has one input and one owner, so all of its ticks would get the same ID. */
+export function scheduledRunIdError(field: string, graph: string): AgentmaticError {
+  const text = `${field}: workflow "${graph}" has a runId option, so a schedule's constant input could run only once. For one run, submit with startAt. For more, schedule another workflow that calls ctx.submit with a new input each time.`;
+  return new AgentmaticError("InvalidArgument", text, { details: { field, reason: "has-run-id" } });
+}

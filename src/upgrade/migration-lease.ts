@@ -4,7 +4,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { writeDocument } from "../run/store/collections.ts";
 import type { Saver } from "../storage/checkpoint/saver.ts";
-import { Poller } from "../util/poller.ts";
+import { Poller } from "../util/concurrency/poller.ts";
 
 export const migrationLeaseKey = "feature/migration";
 const value = new TextEncoder().encode('{"format":1}');

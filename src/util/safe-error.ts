@@ -4,8 +4,8 @@
  */
 
 import { type ErrorCause, type ErrorValue, maxErrorChars, shortenText } from "../errors.ts";
-import { removeLikelyKeys } from "./client-keys.ts";
-import { removeQuotedValues } from "./remove-quoted-values.ts";
+import { removeLikelyKeys } from "./secrets/client-keys.ts";
+import { removeQuotedValues } from "./secrets/remove-quoted-values.ts";
 
 /** Marks an object that stands for an instance in the state and events of a durable agent. */
 export const instanceTag = "agentmatic.instance";

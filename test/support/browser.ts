@@ -12,6 +12,7 @@ export interface Page {
   goto(url: string): Promise<{ status(): number } | null>;
   waitForURL(pattern: string): Promise<void>;
   reload(): Promise<unknown>;
+  close(): Promise<void>;
   url(): string;
   route(pattern: string, handler: (route: Route) => unknown): Promise<unknown>;
   unroute(pattern: string): Promise<void>;

@@ -1,4 +1,4 @@
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { describe, expect, it } from "vitest";
 import { type Import, parseSource, readSources, root, type SourceFile } from "../support/imports.ts";
@@ -115,8 +115,11 @@ describe("imports", () => {
   });
 
   it("form no cycle of files, types included", () => {
+    const templates = globSync("templates/**/*.{js,ts,tsx}", { cwd: root }).map((path) =>
+      parseSource(path, readFileSync(join(root, path), "utf8")),
+    );
     const edges = new Map(
-      files.map(({ path, imports }) => [
+      [...files, ...templates].map(({ path, imports }) => [
         path,
         imports.filter(({ specifier }) => specifier.startsWith(".")).map(({ specifier }) => resolve(path, specifier)),
       ]),

@@ -40,6 +40,7 @@ export function clientApiFetch(served: ServedRuns, options: ClientApiOptions): F
     ports,
     region,
     zones,
+    findPlan: (name) => served.loadedPlans.find((plan) => plan.name === name),
     rules: enforcer,
     defaultRule,
     cancel,

@@ -3,8 +3,8 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
-import { IdlePollingThrottle } from "../../../src/util/idle-polling-throttle.ts";
-import { Poller } from "../../../src/util/poller.ts";
+import { IdlePollingThrottle } from "../../../src/util/concurrency/idle-polling-throttle.ts";
+import { Poller } from "../../../src/util/concurrency/poller.ts";
 
 const checkIntervalMs = 2000;
 /** A store that takes longer to respond is considered unreachable. */

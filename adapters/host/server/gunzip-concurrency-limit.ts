@@ -1,7 +1,7 @@
 /** Gzip support that limits concurrent decompression. */
 import type { Compression } from "@connectrpc/connect/protocol";
 import { compressionGzip } from "@connectrpc/connect-node";
-import { Semaphore } from "../../../src/util/semaphore.ts";
+import { Semaphore } from "../../../src/util/concurrency/semaphore.ts";
 
 /** A message can expand a thousandfold, so limiting concurrency bounds memory use. */
 const maxConcurrency = 2;

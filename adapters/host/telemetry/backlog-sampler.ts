@@ -4,7 +4,7 @@ import { metricNames } from "../../../src/run/telemetry/metrics/metric-definitio
 import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { readBacklog } from "../../../src/storage/search/read-backlog.ts";
-import { Poller } from "../../../src/util/poller.ts";
+import { Poller } from "../../../src/util/concurrency/poller.ts";
 
 const minIntervalMs = 1_000;
 /** The interval between samples is this multiple of a sample's duration, because every worker queries the same store. */

@@ -7,8 +7,8 @@ import { metricNames } from "../../../src/run/telemetry/metrics/metric-definitio
 import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
 import type { WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
-import { IdlePollingThrottle } from "../../../src/util/idle-polling-throttle.ts";
-import { Poller } from "../../../src/util/poller.ts";
+import { IdlePollingThrottle } from "../../../src/util/concurrency/idle-polling-throttle.ts";
+import { Poller } from "../../../src/util/concurrency/poller.ts";
 import { ProcessMetricsSampler } from "./process-metrics-sampler.ts";
 import { StoreFailureReporter } from "./store-failure-reporter.ts";
 

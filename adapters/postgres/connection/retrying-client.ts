@@ -7,7 +7,7 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import { closedStoreError } from "../../../src/run/errors/closed-store-error.ts";
 import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";
 import { backoffDelayMs } from "../../../src/util/backoff.ts";
-import { Semaphore } from "../../../src/util/semaphore.ts";
+import { Semaphore } from "../../../src/util/concurrency/semaphore.ts";
 import { environment } from "../../host/config/environment.ts";
 import type { Rows } from "../sql/rows.ts";
 import { bypassQueryCache, hyperdriveHost } from "./bypass-query-cache.ts";

@@ -49,9 +49,8 @@ export async function get(
     )[0];
   const cached = cache.get(threadId);
   const since = [...parameters, String(cached?.seq ?? 0), cached?.rowVersion ?? ""];
-  const rows = await (named
-    ? largeReads.read(statements.getNamedSince, since, checkpointSize)
-    : store.reads[hint?.waitsOnly ? "currentWaits" : "currentCheckpoint"].read(...since));
+  const current = hint?.waitsOnly ? "currentWaits" : "currentCheckpoint";
+  const rows = await store.reads[named ? "namedCheckpoint" : current].read(...since);
   cache.delete(threadId);
   const commits = toCachedCommits(rows, cached);
   if (!commits) return undefined;

@@ -1,7 +1,8 @@
 /** SQL that replaces a run record in any status (P37). It applies `planRunChange` to the locked head and run. */
 import { notBeingDeleted } from "./delete-thread.ts";
-import { recordColumns } from "./run-record-columns.ts";
+import { recordColumns, recordFields } from "./run-record-columns.ts";
 import { notifySql, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
+import { lowRowEstimate } from "./wake.ts";
 
 /** The columns that `replaceRun` sets, in the order of its parameters from $5 on. */
 const stateColumns = [
@@ -79,15 +80,50 @@ export function replaceRun(schema: string, withSpec: boolean): string {
     LEFT JOIN accepted j ON true LEFT JOIN written r ON true LEFT JOIN stored_spec s ON true`;
 }
 
+/** Selects the entries of a batch as `e`, from an array for each of the leading columns, and then for each state column. */
+function unnestEntries(leading: readonly string[]): string {
+  const names = [...leading, ...stateColumns.map(([name]) => name)];
+  return `unnest(${names.map((_, at) => `$${at + 1}::text[]`).join(", ")}) WITH ORDINALITY e (${names.join(", ")}, ordinal)`;
+}
+
+function assignFromEntry(alias: string): string {
+  return stateColumns.map(([name, type]) => `${name} = ${alias}.${name}::${type}`).join(", ");
+}
+
+/**
+ * Gives unfinished states to runs whose thread is free or their own, and makes each its thread's active run. The leading arrays are the
+ * thread, run and expected revision. Returns the replaced records, and an empty one for each outdated entry, with their ordinals.
+ *
+ * It skips locked rows, so it never waits, and needs no order of locks (P17).
+ */
+export function replaceActiveRuns(schema: string): string {
+  return `WITH entry AS MATERIALIZED (SELECT * FROM ${unnestEntries(["thread_id", "run_id", "expected"])}), locked AS MATERIALIZED (
+      SELECT e.*, h.seq, h.active_run FROM entry e CROSS JOIN LATERAL (
+        SELECT t.thread_id, t.seq, t.active_run FROM ${schema}.threads t
+        WHERE t.thread_id = e.thread_id AND coalesce(t.active_run, e.run_id) = e.run_id FOR UPDATE SKIP LOCKED
+      ) h CROSS JOIN LATERAL (
+        SELECT FROM ${schema}.runs t
+        WHERE t.run_id = e.run_id AND t.thread_id || '' = h.thread_id AND t.revision = e.expected::bigint FOR UPDATE SKIP LOCKED) r
+    ), written AS (
+      UPDATE ${schema}.runs r SET ${assignFromEntry("d")} FROM locked d
+      WHERE r.run_id = d.run_id AND ${lowRowEstimate} RETURNING r.*, d.seq, d.ordinal
+    ), taken AS (
+      UPDATE ${schema}.threads h SET active_run = d.run_id, holder_nonce = '' FROM locked d
+      WHERE h.thread_id = d.thread_id AND d.active_run IS NULL AND ${lowRowEstimate}
+    )
+    SELECT ${recordColumns("s", "none")}, true, r.seq, r.ordinal
+    FROM written r CROSS JOIN LATERAL (SELECT t.spec FROM ${schema}.specs t WHERE t.run_id = r.run_id LIMIT 1) s
+    UNION ALL SELECT ${recordFields.map(() => "NULL").join(", ")}, e.ordinal FROM entry e
+    WHERE e.expected::bigint < (SELECT t.revision FROM ${schema}.runs t WHERE t.run_id = e.run_id)`;
+}
+
 /**
  * Replaces the spec and state of runs that hold no thread and have no pause, with states that have ended. It takes an array for each of the
  * thread, run, spec, input and expected revision, and then for each state column. A null spec stays as it is. Returns the replaced records.
  */
 export function replaceEndedRuns(schema: string): string {
-  const names = ["thread_id", "run_id", "spec", "input", "expected", ...stateColumns.map(([name]) => name)];
   return `WITH written AS (
-      UPDATE ${schema}.runs r SET ${stateColumns.map(([name, type]) => `${name} = e.${name}::${type}`).join(", ")}
-      FROM unnest(${names.map((_, at) => `$${at + 1}::text[]`).join(", ")}) e (${names.join(", ")})
+      UPDATE ${schema}.runs r SET ${assignFromEntry("e")} FROM ${unnestEntries(["thread_id", "run_id", "spec", "input", "expected"])}
       WHERE r.run_id = ANY ($2::text[]) AND r.run_id = e.run_id AND r.thread_id || '' = e.thread_id AND r.revision = e.expected::bigint
         AND r.status || '' NOT IN ${unfinishedStatuses} AND r.pause_scope IS NULL
       RETURNING r.*, e.spec AS new_spec, e.input AS new_input

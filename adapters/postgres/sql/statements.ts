@@ -8,7 +8,7 @@ import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
 import { type MessageStatements, messageStatements } from "./messages.ts";
 import { type PruneStatements, pruneStatements } from "./prune.ts";
-import { replaceEndedRuns, replaceRun } from "./replace-run.ts";
+import { replaceActiveRuns, replaceEndedRuns, replaceRun } from "./replace-run.ts";
 import { type RunStatements, runStatements } from "./runs.ts";
 import { wake } from "./wake.ts";
 
@@ -25,6 +25,7 @@ export interface Statements
   readonly wake: string;
   readonly replaceRun: string;
   readonly replaceRunAndSpec: string;
+  readonly replaceActiveRuns: string;
   readonly replaceEndedRuns: string;
   readonly claim: string;
   /** Also returns small mail. Its subqueries add a tenth to the execution time even if they do not run, so first attempts use `claim`. */
@@ -48,6 +49,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     wake: wake(schema),
     replaceRun: replaceRun(schema, false),
     replaceRunAndSpec: replaceRun(schema, true),
+    replaceActiveRuns: replaceActiveRuns(schema),
     replaceEndedRuns: replaceEndedRuns(schema),
     ...messageStatements(schema),
     ...memberStatements(schema),

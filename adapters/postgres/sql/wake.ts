@@ -53,7 +53,7 @@ export const wakeFields = [
 ] as const;
 
 /** An always-true condition that lowers the row estimate, so that the planner uses index lookups even on a new table. */
-const lowRowEstimate = "d.seq * 0 = 0";
+export const lowRowEstimate = "d.seq * 0 = 0";
 
 /**
  * Locks each due run after its thread's head (P17), and checks it again, since the snapshot may be older than the lock. Locked rows are

@@ -9,7 +9,7 @@ import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
 import { defaultMaxCommitBytes } from "../../../src/storage/checkpoint/size-limits.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../../src/util/backoff.ts";
-import { Semaphore } from "../../../src/util/semaphore.ts";
+import { Semaphore } from "../../../src/util/concurrency/semaphore.ts";
 import {
   isMissing,
   isPreconditionFailed,

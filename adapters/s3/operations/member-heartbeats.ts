@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
 import { type Member, maxMembers } from "../../../src/run/store/run-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
-import { KeyedMutex } from "../../../src/util/keyed-mutex.ts";
+import { KeyedMutex } from "../../../src/util/concurrency/keyed-mutex.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
 import type { StoreContext } from "../store-context.ts";
 import { maxConcurrentReads } from "./scan-prefix.ts";

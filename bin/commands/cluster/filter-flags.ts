@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
-import type { RepairRequest } from "../../../src/run/api/repair-runs.ts";
+import type { RepairRequest } from "../../../src/run/api/repair/repair-runs.ts";
 import { type WaitReason, waitReasons } from "../../../src/run/api/run-response-types.ts";
 import type { SearchRequest, SearchRunsRequest } from "../../../src/run/api/thread-search-and-store-api.ts";
 import type { RunStatus } from "../../../src/run/run-record.ts";

@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { JoinFrame, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { isEnding, type RunStatus } from "../../../src/run/run-record.ts";
 import { joinLines, type Output } from "../output.ts";
-import { formatFrame, formatQuestions } from "./format-run.ts";
+import { formatFrame, formatQuestions } from "./format/format-run.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { storeFlagOf } from "./store-connection.ts";
 

@@ -4,6 +4,7 @@ import { invalid } from "../../../src/errors.ts";
 import { checkMetadata } from "../../../src/run/request/check-metadata.ts";
 import { checkObject } from "../../../src/run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../../src/run/request/json-types.ts";
+import { locateJsonError } from "../../settings/locate-json-error.ts";
 
 /** Parses JSON text, the file in `@FILE`, or stdin for `@-`. Throws `InvalidArgument` that names the option. */
 export function parseJson(field: string, text: string): Json {
@@ -15,10 +16,8 @@ export function parseJson(field: string, text: string): Json {
   } catch (thrown) {
     if (!(thrown instanceof SyntaxError)) throw thrown;
     const isBareText = file === undefined && !/^["[{]/.test(json);
-    throw invalid(
-      field,
-      `${text} is not JSON; ${isBareText ? `a string needs its own quotes, as in '"yes"'` : thrown.message}`,
-    );
+    if (isBareText) throw invalid(field, `${text} is not JSON; a string needs its own quotes, as in '"yes"'`);
+    throw invalid(field, `${text} is not JSON at ${locateJsonError(json)}`);
   }
 }
 

@@ -3,7 +3,7 @@
 import process from "node:process";
 import type { Command } from "commander";
 import { AgentmaticError, type ErrorValue, errorValue, invalid } from "../../../src/errors.ts";
-import { moveRun } from "../../../src/run/api/move-run-to-version.ts";
+import { moveRun } from "../../../src/run/api/repair/move-run-to-version.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import { formatTable } from "../output.ts";

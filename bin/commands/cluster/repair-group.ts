@@ -3,10 +3,15 @@
 import process from "node:process";
 import { escapeLine } from "../../../adapters/host/logging/escape-controls.ts";
 import { AgentmaticError, type ErrorValue } from "../../../src/errors.ts";
-import type { PlannedRepair, RepairOutcome, RepairPlan } from "../../../src/run/api/repair-planner.ts";
-import { applyRepairs, defaultStatuses, previewRepairs, type RepairRequest } from "../../../src/run/api/repair-runs.ts";
+import type { PlannedRepair, RepairOutcome, RepairPlan } from "../../../src/run/api/repair/repair-planner.ts";
+import {
+  applyRepairs,
+  defaultStatuses,
+  previewRepairs,
+  type RepairRequest,
+} from "../../../src/run/api/repair/repair-runs.ts";
+import { countOutcomes, summarizeRepairs } from "../../../src/run/api/repair/summarize-repairs.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
-import { countOutcomes, summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
 import { formatCount } from "../format-count.ts";
 import { formatTable, type Output } from "../output.ts";
 import { askToConfirm, canAsk } from "./ask.ts";

@@ -2,8 +2,8 @@
 
 import type { Command } from "commander";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import { planRepairs } from "../../../src/run/api/repair-planner.ts";
-import { toRepairClient } from "../../../src/run/api/repair-runs.ts";
+import { planRepairs } from "../../../src/run/api/repair/repair-planner.ts";
+import { toRepairClient } from "../../../src/run/api/repair/repair-runs.ts";
 import { addRunFilters, hasRunFilter, parseRepairFilters, type RunFilterFlags } from "./filter-flags.ts";
 import { type ConfirmFlags, confirmAndApply, repairGroup } from "./repair-group.ts";
 import { withRunsClient } from "./server-connection.ts";

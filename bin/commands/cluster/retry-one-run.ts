@@ -1,7 +1,7 @@
 /** `agentmatic runs retry RUN`: retries one run, plainly or from a task, and asks before it discards finished work. */
 import { START } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
+import { describeRetryPreview } from "../../../src/run/api/repair/describe-retry-preview.ts";
 import type { RetryFrom, RetryOptions, RetryPreview } from "../../../src/run/api/retry-api.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { refuseRetry } from "../../../src/run/errors/retry-refusals.ts";

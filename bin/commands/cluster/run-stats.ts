@@ -4,8 +4,8 @@ import type { Command } from "commander";
 import type { FailureGroup, LineStats, RunStats, WorkflowStats } from "../../../src/run/api/run-stats-api.ts";
 import { parseTimeOrAge } from "../../settings/parse-time.ts";
 import { formatAge, formatTable, quoteArgument } from "../output.ts";
-import { toUsageRow, usageColumns } from "./format-calls.ts";
-import { formatDuration } from "./format-timeline.ts";
+import { toUsageRow, usageColumns } from "./format/format-calls.ts";
+import { formatDuration } from "./format/format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 

@@ -1,6 +1,7 @@
 /** `agentmatic runs …`: submits, inspects and controls runs. */
 
 import type { Command } from "commander";
+import { invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunView } from "../../../src/run/api/runs-api.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
@@ -33,10 +34,13 @@ export function defineRuns(runs: Command): void {
     .option("--webhook <url>", "URL to notify when the run pauses or ends")
     .option("--start-at <time>", "start at this time, such as 2027-01-31T07:00:00Z")
     .addOption(durationOption("--delay <duration>", "start after this time, such as 30m").conflicts("startAt"))
+    .option("--signal <name>", "signal the unfinished run of the workflow's key, or start a run with this signal")
+    .option("--payload <json>", "the payload of --signal: JSON, @FILE, or @- for stdin")
     .option("--wait", "stream events until the run ends or needs an answer")
     .action(async (graph: string, options: SubmitOptions, command: Command) => {
       const view = await withRunsClient(command, (client) => {
-        const { input, thread, run, webhook, startAt, delay } = options;
+        const { input, thread, run, webhook, startAt, delay, signal, payload } = options;
+        if (payload !== undefined && signal === undefined) throw invalid("--payload", "needs --signal");
         return client.submit({
           graph,
           input: parseJson("--input", input),
@@ -47,6 +51,7 @@ export function defineRuns(runs: Command): void {
           ...(webhook === undefined ? {} : { webhook }),
           ...(startAt === undefined ? {} : { startAt: new Date(requireTime("--start-at", startAt)) }),
           ...(delay === undefined ? {} : { delayMs: delay }),
+          ...(signal === undefined ? {} : { signal: [signal, parseJson("--payload", payload ?? "null")] }),
           ...(options.wait && { events }),
         });
       });
@@ -128,6 +133,8 @@ interface SubmitOptions extends WatchOptions, ContextFlags {
   readonly webhook?: string;
   readonly startAt?: string;
   readonly delay?: number;
+  readonly signal?: string;
+  readonly payload?: string;
 }
 
 function report(command: Command, run: RunView, { wait }: WatchOptions): Promise<void> | void {

@@ -18,7 +18,7 @@ import {
   parseRunFilters,
   type RunFilterFlags,
 } from "./filter-flags.ts";
-import { formatRunRow, formatStatus } from "./format-run.ts";
+import { formatRunRow, formatStatus } from "./format/format-run.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 import { addStoreFlags } from "./store-connection.ts";
 

@@ -8,9 +8,9 @@ import type { Timeline, TimelineSpan } from "../../../src/run/api/timeline-and-g
 import { selectRunUsage } from "../../../src/run/model-usage.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable } from "../output.ts";
-import { formatCalls, formatChildren, formatIndependentRuns, toUsageRow, usageColumns } from "./format-calls.ts";
-import { formatPresent, formatRun } from "./format-run.ts";
-import { formatTimeline } from "./format-timeline.ts";
+import { formatCalls, formatChildren, formatIndependentRuns, toUsageRow, usageColumns } from "./format/format-calls.ts";
+import { formatPresent, formatRun } from "./format/format-run.ts";
+import { formatTimeline } from "./format/format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 

@@ -1,8 +1,8 @@
 import type { ReactNode } from "react";
 import { canRetry } from "../api/messages.ts";
 import { canCancel, type RepairAction } from "../api/repair-plan.ts";
-import { DialogButton } from "./action-dialog.tsx";
-import { RepairDialog, type RepairSubject, repairWords } from "./repair-dialog.tsx";
+import { DialogButton } from "./dialogs/action-dialog.tsx";
+import { RepairDialog, type RepairSubject, repairWords } from "./dialogs/repair-dialog.tsx";
 
 const actions: readonly RepairAction[] = ["retry", "restart", "cancel"];
 

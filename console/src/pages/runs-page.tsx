@@ -1,5 +1,5 @@
 import { type ReactNode, useState } from "react";
-import { findAllRuns, maxSelectedRuns } from "../api/bulk-actions.ts";
+import { maxSelectedRuns, type RunSelection, selectAllRuns } from "../api/bulk-actions.ts";
 import { client } from "../api/client.ts";
 import { type Run, runStatusName, toMs } from "../api/messages.ts";
 import { useListedRun, useLongAction, usePermissions, useSearch } from "../api/queries.ts";
@@ -33,7 +33,9 @@ export function RunsPage(): ReactNode {
 }
 
 function RunList({ params }: { params: Params }): ReactNode {
-  const [selected, select] = useState<readonly Run[]>([]);
+  const [selection, setSelection] = useState<RunSelection>({ runs: [] });
+  const selected = selection.runs;
+  const select = (runs: readonly Run[]) => setSelection({ runs });
   const { mayWrite } = usePermissions();
   const query = useSearch(
     ["runs", params],
@@ -46,7 +48,7 @@ function RunList({ params }: { params: Params }): ReactNode {
   const toggle = (run: Run) =>
     select(selectedIds.has(run.runId) ? selected.filter(({ runId }) => runId !== run.runId) : [...selected, run]);
   const search = useLongAction("Select all matching", (_input, progress) =>
-    findAllRuns(toRunSearch(params), progress).then(select),
+    selectAllRuns(toRunSearch(params), progress).then(setSelection),
   );
   const selectMatching = (
     <button type="button" className="link" disabled={search.isPending} onClick={() => search.mutate()}>
@@ -65,7 +67,7 @@ function RunList({ params }: { params: Params }): ReactNode {
     <Card
       title={selected.length > 0 ? `${selected.length.toLocaleString()} selected` : orderOf(params)}
       note={mayWrite && selectMatching}
-      actions={<RunActions subject={{ runs: selected }} onDone={() => select([])} />}
+      actions={<RunActions subject={selection} onDone={() => select([])} />}
     >
       <ErrorNotice error={search.error} />
       {selected.length === maxSelectedRuns && (

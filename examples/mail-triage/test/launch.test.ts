@@ -2,6 +2,17 @@ import { Writable } from "node:stream";
 import { describe, expect, it } from "vitest";
 import { HELP, OptionError, parseOptions } from "../options.ts";
 import { Progress, progressLine, recentRate } from "../progress.ts";
+import { describeError } from "../summary.ts";
+
+it("describes a failure down to its cause", () => {
+  const refused = new AggregateError([new Error("connect ECONNREFUSED")]);
+  expect(describeError(new Error("no store", { cause: refused })).split("\nCaused by: ")).toEqual([
+    "no store",
+    "AggregateError",
+    "connect ECONNREFUSED",
+  ]);
+  expect(describeError(new Error("no store: full", { cause: new Error("full") }))).toBe("no store: full");
+});
 
 describe("options", () => {
   it("has the documented defaults", () => {

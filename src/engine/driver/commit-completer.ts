@@ -1,6 +1,10 @@
 /**
- * Does for the run's record and messages what a commit of the root graph requires, whichever runtime makes it. The first such commit
- * accepts the attempt's request. Each one consumes the delivered messages, and a pausing one stores what ends the pause.
+ * Hooks into each commit of the root graph, for native and hosted graphs alike, to keep the run's record and messages in step with it:
+ *
+ * - Before the first commit, it accepts the attempt's request. New input ends the paused run that it replaces, and a resume is noted in the
+ *   record.
+ * - To every commit, it adds the messages that the attempt has consumed, which the store deletes in the same write.
+ * - To a commit that pauses the run, it adds the `Pause`, which tells the store when to wake it.
  */
 
 import { errorValue } from "../../errors.ts";
@@ -92,6 +96,7 @@ export class CommitCompleter implements CommitHooks {
       if (finish?.status === "interrupted") finish = await this.#pause(commit, finish);
     }
     if (finish && !finish.pause) this.#refuseOtherResumes(finish);
+    this.#endLingeringTasks(commit, finish);
     // A woken run that stops before it has loaded its thread still has its state there.
     if (finish && !finish.outcome.checkpointId && this.#assignment.request.source !== "submission")
       finish = { ...finish, outcome: { ...finish.outcome, checkpointId: this.#head.checkpointId } };
@@ -168,6 +173,16 @@ export class CommitCompleter implements CommitHooks {
     const isUnattended = interrupts.length > 0 && !interrupts.some(needsAnswer);
     const outcome = isUnattended ? { ...finish.outcome, isUnattended } : finish.outcome;
     return { ...finish, outcome, pause: await buildPause(this.#run, this.#pausedStep) };
+  }
+
+  /** No replay reaches a task of an earlier superstep. A retry of a failed run can still use an outcome. */
+  #endLingeringTasks({ checkpoint }: Commit, finish: RunFinish | undefined): void {
+    const { mailbox } = this.#run;
+    for (const { key, checkpointId, outcome } of mailbox.tasks) {
+      const isPassed = checkpoint !== undefined && checkpoint.checkpointId !== checkpointId;
+      const hasRunEnded = finish && !finish.pause && (!outcome || finish.status === "succeeded");
+      if (isPassed || hasRunEnded) mailbox.consume(key);
+    }
   }
 
   #refuseOtherResumes({ runId, status }: RunFinish): void {

@@ -1,4 +1,8 @@
-/** Replays a workflow once more without executing its new calls, to see whether it still reaches its finished ones. */
+/**
+ * A replay holds a new call until it has reached the finished calls that are still missing (`replaced-calls.ts`). If the workflow awaits
+ * the new call first, that never happens. This replays the workflow a second time in a dry scope, where new calls return undefined at once.
+ * If that replay reaches the missing calls, the new call is an addition and not a rename, and may run.
+ */
 import type { RunRecord } from "../../run/run-record.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { InfrastructureError } from "../journal/infrastructure-error.ts";

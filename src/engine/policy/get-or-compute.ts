@@ -1,8 +1,8 @@
 /** Looks results up in a cache, and builds their keys. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { type Flights, singleFlight } from "../../util/concurrency/single-flight.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
-import { type Flights, singleFlight } from "../../util/single-flight.ts";
 import type { Cache, CachePolicy } from "./cache.ts";
 
 /** Returns the key prefix of a graph, version or node, for use with `Cache.clear`. */

@@ -2,18 +2,20 @@
  * A function cannot pause while one of its tasks runs, and the loser of a race may run for ever. A workflow therefore polls its mailbox
  * meanwhile, and ends its waits for signals in memory, as it does its sleeps. It stores the same `resume` write as a wake-up would.
  *
- * Only a pause can ask a question, or end a wait in a node, task or subgraph. If such a pause is long delayed, the run's log says why.
+ * Only a pause can ask a question, or end a wait in a node, task or subgraph. `LingeringLosers` makes one beside the losers that can outlive
+ * it. If any other call delays such a pause for long, the run's log says why.
  */
 import { type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { buildInterruptWrite } from "../records/checkpoints/pending-writes.ts";
 import { warnInRunLog } from "../scope/write-log-line.ts";
 import { type Call, isNeeded } from "./call.ts";
 import type { CallRunner } from "./call-runner.ts";
-import type { FunctionEnding } from "./function-ending.ts";
+import type { FunctionEnding } from "./ending/function-ending.ts";
 import { attributeInterrupt } from "./identity/paused-calls.ts";
 import { describeCall, manualSection } from "./identity/problems.ts";
 import type { KernelState } from "./kernel-state.ts";
 import { markPromiseRaces } from "./promise-races.ts";
+import { LingeringLosers } from "./races/lingering-losers.ts";
 
 const minPollMs = 250;
 const maxPollMs = 2_000;
@@ -23,6 +25,7 @@ export class DelayedPause {
   readonly #kernel: KernelState;
   readonly #ending: FunctionEnding;
   readonly #runner: CallRunner;
+  #losers: LingeringLosers | undefined;
   #isPolling = false;
   #cancelWarning: (() => void) | undefined;
 
@@ -35,7 +38,10 @@ export class DelayedPause {
   /** Call this in each turn in which the function has nothing to get. */
   update(): void {
     const { attempt } = this.#kernel;
-    if (attempt.outer || !attempt.options.scope.waits) return;
+    if (!attempt.options.scope.waits || this.#kernel.dryCalls) return;
+    this.#losers ??= new LingeringLosers(this.#kernel, this.#ending, () => this.#needsPause);
+    this.#losers.update();
+    if (attempt.outer) return;
     if (!this.#isPolling) this.#schedulePoll(minPollMs);
     if (!this.#cancelWarning && this.#needsPause) this.#cancelWarning = this.#after(warnAfterMs, () => this.#warn());
   }
@@ -91,9 +97,9 @@ export class DelayedPause {
   }
 
   #canEndInMemory(call: Call): boolean {
-    const { attempt, open, dryCalls } = this.#kernel;
+    const { attempt, open } = this.#kernel;
     const isQuestion = ({ wait }: Interrupt) => wait?.kind === "deadline";
-    if (!attempt.body || !attempt.isWorkflowFunction || dryCalls) return false;
+    if (!attempt.body || !attempt.isWorkflowFunction) return false;
     return call.rerun !== undefined && !open.paused.get(call)!.some(isQuestion);
   }
 

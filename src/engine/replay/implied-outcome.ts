@@ -1,4 +1,10 @@
-/** The run's record and messages determine how a workflow's lone wait ends, so the body need not wait until that outcome is stored. */
+/**
+ * Saves a round trip to the store after a wake-up. A workflow's body normally gets an outcome only once it is stored, because its time and
+ * its salt (the seed of the body's next random values) would differ in another attempt.
+ *
+ * If a wake-up ends the only open wait, both are derived from the wake-up's time in the run's record instead. Every attempt then computes
+ * the same outcome, so the body continues at once, and `DeferredWrite` stores the outcome with the next write.
+ */
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import type { Call } from "./call.ts";
 import { isSleep, slotOf } from "./identity/call-names.ts";

@@ -88,6 +88,13 @@ export class OvertakingCalls {
     return true;
   }
 
+  /** The longest that an earlier execution took to make an overtaking call which this one has yet to make, or 0. */
+  get expectedDelayMs(): number {
+    const { reached } = this.#kernel.names;
+    this.#expected ??= this.#listExpected();
+    return this.#expected.reduce((ms, { slot, elapsedMs }) => (reached.has(slot) ? ms : Math.max(ms, elapsedMs)), 0);
+  }
+
   release(): void {
     if (!this.#hold) return;
     this.#hold.timer.abort();

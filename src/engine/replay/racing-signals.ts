@@ -1,11 +1,11 @@
 /**
- * Lets a signal win a race against a running task. Only a wake-up delivers signals, and a run does not pause while a task runs. The kernel
- * therefore checks the mailbox before it delivers the task's outcome. If the signal has arrived, the function pauses instead, and the wait is
- * placed just before the task in the order of outcomes.
+ * Lets a signal win a race against a running task. The signal may have arrived while the task ran, without this attempt having seen it. The
+ * kernel therefore reads the mailbox before it delivers the task's outcome. If the signal is there, the function pauses instead, and the
+ * wait is placed just before the task in the order of outcomes. The wake-up then delivers the signal first.
  */
 
 import { type Call, isNeeded } from "./call.ts";
-import type { FunctionEnding } from "./function-ending.ts";
+import type { FunctionEnding } from "./ending/function-ending.ts";
 import { attributeInterrupt } from "./identity/paused-calls.ts";
 import type { KernelState } from "./kernel-state.ts";
 import { isFromEarlierRelease } from "./old-steps/earlier-rules.ts";

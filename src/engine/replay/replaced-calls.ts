@@ -11,10 +11,11 @@ import type { TaskAttempt } from "../scope/task-attempt.ts";
 import type { Call } from "./call.ts";
 import type { KernelParts } from "./dry-calls-interface.ts";
 import type { CallRequest } from "./identity/call-request.ts";
+import { hasLingered } from "./identity/lingered-calls.ts";
 import { describeCall, refusal } from "./identity/problems.ts";
 import { compareAttempts } from "./identity/retried-calls.ts";
 
-/** How long a branch may spend in plain I/O on its way to a missing call. */
+/** How long a branch may spend in plain I/O on its way to a missing call, beyond the time that it is known to have taken. */
 const maxHoldMs = 10_000;
 /** How long the replay must have stood still before a look-ahead, which gives plain code `undefined` for each new result. */
 const lookAheadDelayMs = 1_000;
@@ -43,6 +44,8 @@ interface Hold {
 export interface HoldListener {
   /** How many of the function's calls are running, held or about to be delivered. */
   readonly activeCallCount: () => number;
+  /** See `OvertakingCalls.expectedDelayMs`. A crash leaves no record of a running task, so a replay holds it during that delay. */
+  readonly expectedDelayMs: () => number;
   readonly onRelease: () => void;
 }
 
@@ -98,7 +101,7 @@ export class ReplacedCalls {
     const { attempt, log, earlierPauses, position } = this.#kernel;
     if (this.#isCleared || (!this.#hold && log.unclaimedBySlot.size === 0)) return undefined;
     if (isWait(request) || request.isLibraryCall || isListedAsAdded(attempt, request)) return undefined;
-    if (earlierPauses.find(slot) || log.wasAttempted(slot)) {
+    if (earlierPauses.find(slot) || log.wasAttempted(slot) || hasLingered(log, slot)) {
       this.#hasRepeatedCall = true;
       return undefined;
     }
@@ -145,8 +148,9 @@ export class ReplacedCalls {
     const { ports, deadlineMs = Number.POSITIVE_INFINITY, lookAhead } = attempt.options.scope;
     if (this.#listener.activeCallCount() > hold.heldCount && this.#hasRepeatedCall) hold.activeMs = this.#nowMs;
     const idleMs = this.#nowMs - hold.activeMs;
+    const limitMs = maxHoldMs + this.#listener.expectedDelayMs();
     // The run's deadline cannot be paused, so the halt must come first.
-    const leftMs = Math.min(maxHoldMs - idleMs, deadlineMs - this.#nowMs - lookAheadDelayMs / 10);
+    const leftMs = Math.min(limitMs - idleMs, deadlineMs - this.#nowMs - lookAheadDelayMs / 10);
     if (leftMs <= 0 && hold.heldCount > 0) {
       this.cancel(replacedError(hold));
       return;

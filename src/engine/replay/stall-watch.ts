@@ -7,7 +7,7 @@
  * A replay behind a busy limiter looks the same and is correct, so the run halts only if nothing moves that could free it.
  */
 import { warnInRunLog } from "../scope/write-log-line.ts";
-import type { FunctionEnding } from "./function-ending.ts";
+import type { FunctionEnding } from "./ending/function-ending.ts";
 import { manualSection, refusal } from "./identity/problems.ts";
 import type { KernelState } from "./kernel-state.ts";
 import type { WorkflowActivity } from "./workflow-activity.ts";
@@ -55,7 +55,8 @@ export class StallWatch {
     const [activity, nowMs] = [this.#activity, this.#nowMs];
     if (this.#ending.isStopped || !position.isInPast) return;
     if (!open.isIdle || open.waitingForChild.size > 0 || !this.#kernel.isNextCallFromTick) this.#activeMs = nowMs;
-    if (activity.runningTaskCount > 0 || activity.progressCount !== this.#progressCount) this.#progressMs = nowMs;
+    if (activity.hasTaskAhead(this.#activeMs) || activity.progressCount !== this.#progressCount)
+      this.#progressMs = nowMs;
     this.#progressCount = activity.progressCount;
     const stalledMs = nowMs - this.#activeMs;
     if (stalledMs >= warnAfterMs && !this.#hasWarned) {

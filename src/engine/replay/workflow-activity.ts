@@ -1,31 +1,56 @@
-/** Counts what the runs of one workflow do in this process, so that `StallWatch` can tell a busy limiter from a lost lock. */
+/** Follows what the functions of workflows do in this process, so that `StallWatch` can tell a busy limiter from a lost lock. */
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 
-const activityByNode: WeakMap<object, WorkflowActivity> = new WeakMap();
+const outcomesByNode: WeakMap<object, { count: number }> = new WeakMap();
+/** The functions that are executing a task. Only the times of one clock can be compared. */
+const busyByClock: WeakMap<object, Set<WorkflowActivity>> = new WeakMap();
 /** Workflows may share a limiter, so its progress counts for all of them. */
 let limiterProgressCount = 0;
 
-export function activityOf({ options: { task } }: TaskAttempt): WorkflowActivity {
-  if (!activityByNode.has(task.node)) activityByNode.set(task.node, new WorkflowActivity());
-  return activityByNode.get(task.node)!;
-}
-
+/** The activity of one function. */
 export class WorkflowActivity {
-  runningTaskCount = 0;
-  #outcomeCount = 0;
+  /** All functions of a workflow share this object. */
+  readonly #outcomes: { count: number };
+  readonly #busy: Set<WorkflowActivity>;
+  /** Since when the function may have had a place in a limiter, on the monotonic clock. */
+  #sinceMs: number;
+  #runningTaskCount = 0;
 
-  /** Changes whenever a run progresses. */
+  constructor({ options: { task, scope } }: TaskAttempt, openedMs: number) {
+    const { clock } = scope.ports;
+    if (!outcomesByNode.has(task.node)) outcomesByNode.set(task.node, { count: 0 });
+    if (!busyByClock.has(clock)) busyByClock.set(clock, new Set());
+    this.#outcomes = outcomesByNode.get(task.node)!;
+    this.#busy = busyByClock.get(clock)!;
+    this.#sinceMs = openedMs;
+  }
+
+  /** Changes whenever a run of the workflow progresses. */
   get progressCount(): number {
-    return this.#outcomeCount + limiterProgressCount;
+    return this.#outcomes.count + limiterProgressCount;
   }
 
-  /** Call this when a run gets an outcome that was not stored before. */
+  /** Whether a task is executing in a run of this workflow, or in another that may have entered a shared limiter by that time. */
+  hasTaskAhead(stalledSinceMs: number): boolean {
+    return [...this.#busy].some((each) => each.#outcomes === this.#outcomes || each.#sinceMs <= stalledSinceMs);
+  }
+
+  onTaskStart(): void {
+    if (this.#runningTaskCount++ === 0) this.#busy.add(this);
+  }
+
+  onTaskEnd(): void {
+    if (--this.#runningTaskCount === 0) this.#busy.delete(this);
+  }
+
+  /** Call this when the function gets an outcome that was not stored before. */
   onNewOutcome(): void {
-    this.#outcomeCount++;
+    this.#outcomes.count++;
   }
 
-  /** Call this when a run makes a call in reaction to the outcome of another run, as it does when a limiter passes on a slot. */
+  /** Call this when the function makes a call in reaction to the outcome of another run, as it does when a limiter passes on a slot. */
   onLimiterProgress(): void {
     limiterProgressCount++;
+    this.#sinceMs = Number.NEGATIVE_INFINITY;
   }
 }

@@ -112,6 +112,11 @@ export class CancellationScope {
     this.#abortsAtEnd = true;
   }
 
+  /** Aborts the signal even if the scope has ended, for work that has outlived it. */
+  abortLeftWork(reason: unknown): void {
+    if (this.#stopped) this.#controller?.abort(reason);
+  }
+
   throwIfStopped(): void {
     if (this.#stopped) throw this.#reason;
   }

@@ -1,6 +1,9 @@
 import type { RunScope } from "./run-scope.ts";
 
-/** Returns a number that identifies the run and its latest wake-up or retry. Before the first of those, it is the ticket. */
+/**
+ * Returns a number that identifies the run and its latest wake-up or retry, and that a crash or hand-off does not change. The low 24 bits
+ * are the run's ticket (its position on the thread), and the rest is the attempt that the wake-up began, or 0.
+ */
 export function wakeUpStamp({ ticket, wakeUp = 0 }: Pick<RunScope, "ticket" | "wakeUp">): number {
   return ticket + wakeUp * 2 ** 24;
 }

@@ -1,9 +1,16 @@
-/** Tells the service which tenant a server has established for its caller. */
+/** Tells the service which tenant a server has established for its caller, and keeps that caller from all other data. */
 
-import { type Owned, resolveTenant } from "../owner.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { checkId, hasTenantPrefix } from "../ids.ts";
+import { namedTenant, type Owned, resolveTenant } from "../owner.ts";
 import type { ChildView } from "./child-runs-api.ts";
-import { withMiddleware } from "./middleware.ts";
-import type { RunsApi } from "./runs-api.ts";
+import { type Call, withMiddleware } from "./middleware.ts";
+import type { RunsApi, ScheduleView } from "./runs-api.ts";
+
+type IdKind = "runId" | "threadId" | "scheduleId";
+
+/** Resolves with true if the ID is in use for another tenant, or for none. */
+export type IsForeignId = (kind: IdKind, id: string, tenant: string) => Promise<boolean>;
 
 /** Confines `runs` to the tenant that a server's `contextOf` has named, if any. Unlike with a token, IDs stay as they are. */
 export function confineToContext<Runs extends RunsApi>(runs: Runs, context: Owned): Runs | Required<RunsApi> {
@@ -27,4 +34,62 @@ function hideIfForeign(child: ChildView, tenant: string): ChildView {
   const { graph, detached } = child;
   const status = child.runId === "" ? child.status : "accepted";
   return { runId: "", graph, status, detached, childCount: 0, problem: "It is for another tenant." };
+}
+
+/**
+ * Throws `NotFound` if a confined call names what its tenant does not own, or `AlreadyExists` if the call would create that. A listing
+ * filters its results instead.
+ */
+export async function checkTenantAccess(isForeign: IsForeignId, { name, operation, request }: Call): Promise<void> {
+  const { confinedTo: tenant } = request;
+  const kind = operation.ids[0] as IdKind | undefined;
+  if (tenant === undefined || kind === undefined || operation.tenancy === "partition") return;
+  const isWrite = operation.content !== "none" && operation.content !== "json";
+  const check = async (kind: IdKind, field: string, id: string | undefined) => {
+    if (id === undefined || id === null) return;
+    checkId(field, id);
+    // A write claims its ID, which fails if another tenant has it. An ID with the tenant's prefix cannot be that of no tenant.
+    if ((isWrite && hasTenantPrefix(id, tenant)) || !(await isForeign(kind, id, tenant))) return;
+    const isCreation = name === "submit" || name === "createThread" || name === "putSchedule";
+    const problem = isCreation
+      ? "is in use outside this tenant. Make the ID unique among all tenants, for example with the tenant's name as a prefix"
+      : `this tenant has no ${kind.slice(0, -"Id".length)} with this ID`;
+    throw new AgentmaticError(isCreation ? "AlreadyExists" : "NotFound", `${field}: ${problem}.`, {
+      details: { field },
+    });
+  };
+  // A submission without a thread starts one under its run's ID.
+  const field = name === "submit" ? (request.threadId ? "threadId" : "runId") : kind;
+  await check(kind, field, request[field]);
+  if (name === "putSchedule") await check("threadId", "run.threadId", request.run?.threadId);
+}
+
+/** Asks a remote service, which does not learn the tenant of a call. It takes an ID with the tenant's prefix for the tenant's own. */
+export function findForeignIdsThrough(runs: Required<RunsApi>): IsForeignId {
+  const isForeignThread = async (threadId: string, tenant: string) =>
+    (await orUndefined(runs.getThread({ threadId }))) !== undefined &&
+    (await runs.searchThreads({ threadId, tenant })).threads.length === 0;
+  return async (kind, id, tenant) => {
+    if (hasTenantPrefix(id, tenant)) return false;
+    if (kind === "threadId") return await isForeignThread(id, tenant);
+    if (kind === "scheduleId")
+      return (await runs.schedules()).some((each) => each.scheduleId === id && !isScheduleOfTenant(each, tenant));
+    const run = await orUndefined(runs.get(id));
+    if (!run || run.tenant) return run !== undefined && run.tenant !== tenant;
+    // A redacted view has no thread.
+    return !run.threadId || (await isForeignThread(run.threadId, tenant));
+  };
+}
+
+function orUndefined<Value>(result: Promise<Value>): Promise<Value | undefined> {
+  return result.catch((thrown: unknown) =>
+    AgentmaticError.is(thrown, "NotFound") ? undefined : Promise.reject(thrown),
+  );
+}
+
+/** Whether a caller that is confined to `tenant`, if to any, lists the schedule. */
+export function isScheduleOfTenant({ scheduleId, run }: ScheduleView, tenant: string | undefined): boolean {
+  if (tenant === undefined) return true;
+  const named = namedTenant(run?.context ?? {});
+  return named === undefined ? hasTenantPrefix(scheduleId, tenant) : named === tenant;
 }

@@ -52,7 +52,8 @@ type Attributed = { readonly subject?: string };
 // biome-ignore format: as above.
 export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   submit: optionsOf<Runs.SubmitRequest & Attributed>({
-    ...newRun, input: true, checkpointId: true, startAt: true, delayMs: true, encoded: true, subject: internal, hasGeneratedId: internal,
+    ...newRun, input: true, checkpointId: true, startAt: true, delayMs: true, signal: true, encoded: true, subject: internal,
+    hasGeneratedId: internal,
   }),
   resume: optionsOf<Runs.ResumeRequest & Attributed>({ ...newRun, answer: true, encoded: true, isEndUser: internal, subject: internal }),
   updateState: optionsOf<Runs.UpdateStateRequest>({ ...newRun, values: true, asNode: true, checkpointId: true }),

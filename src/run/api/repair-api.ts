@@ -1,7 +1,7 @@
 /** The options and the preview of a repair. A repair does not require choosing a task, so it can be applied to many runs at once. */
 import { checkNames, invalid } from "../../errors.ts";
 import { checkBoolean, checkObject, checkOneOf } from "../request/field-validators.ts";
-import { checkSuccessorFilter, type SuccessorFilter } from "./successor-filter.ts";
+import { checkSuccessorFilter, type SuccessorFilter } from "./repair/successor-filter.ts";
 
 export interface RepairOptions {
   /**

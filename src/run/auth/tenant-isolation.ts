@@ -8,7 +8,7 @@ import type { Ids } from "../../ports.ts";
 import { confineToTenant } from "../api/confine-to-tenant.ts";
 import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddleware } from "../api/middleware.ts";
 import type { IdField } from "../api/operations.ts";
-import { withRetryKey } from "../api/retry-keys.ts";
+import { withRetryKey } from "../api/repair/retry-keys.ts";
 import type { RunLine } from "../api/run-response-types.ts";
 import type { RunsApi, RunView, RunWait, ScheduleView, ThreadState } from "../api/runs-api.ts";
 import type { ThreadView } from "../api/thread-search-and-store-api.ts";

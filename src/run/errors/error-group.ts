@@ -1,7 +1,7 @@
 /** Decides which failures count as the same. A group is computed from the decrypted error and never stored, so erasure needs no step for it. */
 
 import { type ErrorValue, shortenText } from "../../errors.ts";
-import { removeQuotedValues } from "../../util/remove-quoted-values.ts";
+import { removeQuotedValues } from "../../util/secrets/remove-quoted-values.ts";
 import { hashJson } from "../request/metadata.ts";
 import { normalizeLocations } from "./error-location.ts";
 

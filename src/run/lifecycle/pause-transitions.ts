@@ -38,12 +38,19 @@ export function dueState({ pause, ...state }: RunState): RunState {
   return { ...state, revision: state.revision + 1, pause: { ...pause!, dueMs: 0 } };
 }
 
+export interface ReopeningCause {
+  /** The key of a message that has been sent, and says how to continue. */
+  readonly messageKey?: string | undefined;
+  readonly repair?: Reopening["repair"] | undefined;
+  /** See `Reopening.isAutomatic`. */
+  readonly isAutomatic?: boolean | undefined;
+}
+
 /** Returns the state of a `failed`, `cancelled` or `dead` run that continues. It is paused and due, and has no outcome. */
 export function reopenedState(
   run: RunRecord,
   atMs: number,
-  messageKey?: string,
-  repair?: Reopening["repair"],
+  { messageKey, repair, isAutomatic }: ReopeningCause = {},
 ): RunState {
   const { spec, state, headSeq: seq } = run;
   const count = (noteOf(state).reopened?.count ?? 0) + 1;
@@ -56,6 +63,7 @@ export function reopenedState(
     ended,
     ...(messageKey !== undefined && { messageKey }),
     ...(repair && { repair }),
+    ...(isAutomatic && { isAutomatic }),
   };
   // It has no `claimableAs`, because it must take its permits again before its claim.
   const pause = { dueMs: 0, topics: [], scope: scopeOf(spec) };

@@ -25,7 +25,7 @@ export interface SignalRequest extends Pick<SignalOptions, "idempotencyKey"> {
 }
 
 /** The signal of a submission: its name, and its payload, which defaults to null. */
-export type StartSignal = readonly [name: string, payload?: unknown];
+export type StartSignal<Payload = unknown> = readonly [name: string, payload?: Payload];
 
 /** The result of sending a signal. */
 export interface SignalReceipt {
@@ -36,11 +36,7 @@ export interface SignalReceipt {
 /** Throws `InvalidArgument` unless a submission with these options can carry the signal. */
 export function checkStartSignal(
   signal: unknown,
-  {
-    hasKey,
-    whenBusy = "join",
-    transaction,
-  }: { readonly hasKey: boolean; readonly whenBusy?: unknown; readonly transaction?: unknown },
+  { whenBusy = "join", transaction }: { readonly whenBusy?: unknown; readonly transaction?: unknown },
 ): asserts signal is StartSignal {
   if (!Array.isArray(signal) || signal.length > 2 || typeof signal[0] !== "string")
     throw invalid(
@@ -48,7 +44,6 @@ export function checkStartSignal(
       'must be a name and a payload, such as ["message", text]. To stop a run, call cancel() on its handle',
     );
   checkSignalName(signal[0]);
-  if (!hasKey) throw invalid("signal", "needs an app's workflow with a key, which says which run gets it");
   if (whenBusy !== "join")
     throw invalid("whenBusy", "cannot be combined with signal, which joins the key's unfinished run");
   if (transaction !== undefined)

@@ -8,7 +8,7 @@ import {
   type StoredDocument,
   type StoredFields,
 } from "./document-store-interface.ts";
-import { noProgress, type SweepProgress } from "./sweep-progress.ts";
+import { noProgress, type SweepProgress } from "./sweeps/sweep-progress.ts";
 
 /** Pages are small because an item of the long-term store can be a megabyte. */
 const pageSize = 100;

@@ -15,7 +15,7 @@ import {
   readVersionedDocument,
 } from "./document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "./document-store-interface.ts";
-import { noProgress, type SweepProgress } from "./sweep-progress.ts";
+import { noProgress, type SweepProgress } from "./sweeps/sweep-progress.ts";
 
 export interface DocumentSummary {
   /** The result of `packTerms`. */

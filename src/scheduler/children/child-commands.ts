@@ -1,7 +1,7 @@
 /** Carries out a log's signals, answers and follow-ups. Each has a derived ID, so repeating it has no effect. */
 
 import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
-import { deriveRunId } from "../../run/derive-run-id.ts";
+import { deriveRunId } from "../../run/derived-ids/derive-run-id.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { allowsRegion, intersectRules } from "../../run/residency/rule.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";

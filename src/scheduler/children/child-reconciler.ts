@@ -61,6 +61,8 @@ export class ChildReconciler {
   readonly #unconfirmed: Set<number> = new Set();
   /** When each admitted child's run was first found missing, by position. */
   readonly #missingSinceMs: Map<number, number> = new Map();
+  /** The positions of the submissions whose runs this process may have stored. */
+  readonly #submitted: Set<number> = new Set();
   #errors: unknown[] = [];
   #refusals = 0;
   /** Whether the last pass left a child waiting for room in the queue. */
@@ -103,6 +105,25 @@ export class ChildReconciler {
     await this.#undoLateAdmissions();
     this.mayHaveMore = !log.state.isSettled && (isCutShort || log.state.position !== position);
     return this.#errors;
+  }
+
+  /**
+   * Call this with the store's log, once this one is obsolete. It keeps a run from being submitted twice (P32):
+   *
+   * 1. This supervisor reads a `ctx.submit` in the log.
+   * 2. A failover loses the parent's admission, and the log with it.
+   * 3. This supervisor stores the submitted run.
+   * 4. The parent's caller submits it again. Like any run that reuses an ID, it derives new IDs for its submissions.
+   */
+  async recordLostSubmissions(current: ChildLog): Promise<void> {
+    if (!mayRollBack(this.#host.saver)) return;
+    const { state } = this.#log;
+    const entries = [...this.#submitted].flatMap((index): LogEntry[] => {
+      const { start, end } = state.children[index]!;
+      if (end || current.state.byKey.has(start.key)) return [];
+      return [{ type: "lost-submission", call: state.hashCall(start), submissionId: start.submissionId! }];
+    });
+    await current.append(entries);
   }
 
   async #onEnded(child: Child | undefined, { spec, end }: EndedRun): Promise<void> {
@@ -251,6 +272,7 @@ export class ChildReconciler {
     } catch (thrown) {
       this.#inFlight.delete(childId);
       const error = AgentmaticError.from(thrown);
+      if (error.code === "ResourceExhausted" || !isInfrastructureError(error)) this.#submitted.delete(child.index);
       if (error.code === "ResourceExhausted" && error.retryAfterMs !== undefined) return this.#block();
       const isIdTaken = error.code === "AlreadyExists" && (await readExtras(this.#log, child)).submission?.runId;
       if (!isIdTaken && this.#isTemporary(child, error)) throw error;
@@ -301,6 +323,7 @@ export class ChildReconciler {
 
   /** A crash between the two steps repeats the admission, which then finds its run. */
   async #submit(child: Child, request: BoundRequest): Promise<void> {
+    this.#submitted.add(child.index);
     const accepted = await this.#host.start(request);
     const runId = typeof accepted === "string" ? accepted : request.runId!;
     // A worker would cancel the run too, but only once its turn has come.

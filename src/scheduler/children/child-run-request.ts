@@ -2,7 +2,6 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { type CancellationTerms, directOnlyTerm } from "../../run/cancellation-terms.ts";
-import { zoned, zoneOf } from "../../run/ids.ts";
 import { describeSubmitter, tenantOf } from "../../run/owner.ts";
 import { pickParentOptions } from "../../run/request/child-options.ts";
 import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../run/request/run-options.ts";
@@ -66,13 +65,16 @@ export async function buildSubmissionRequest(
   child: Child,
   { name, version }: GraphRef,
 ): Promise<BoundRequest> {
-  const { submissionId, origin, input, trace } = child.start;
+  const { origin, input, trace } = child.start;
   const { correlationId, residency, originPreview } = log.state.origins.get(origin)!;
   const { submission, metadata, context } = await readExtras(log, child);
-  const { owner, start, runId: chosenId, ...route } = submission!;
-  const tenant = tenantOf(owner);
-  const runId = chosenId ?? zoned(zoneOf(log.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
-  const settings = { ...(start && { start }), ...(context && Object.keys(context).length > 0 && { context }) };
+  const { owner, start, signal, runId: chosenId, ...route } = submission!;
+  const runId = chosenId ?? log.submittedRunIdOf(child, tenantOf(owner));
+  const settings = {
+    ...(start && { start }),
+    ...(signal && { signal }),
+    ...(context && Object.keys(context).length > 0 && { context }),
+  };
   return {
     runId,
     threadId: runId,

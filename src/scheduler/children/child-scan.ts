@@ -15,7 +15,7 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { eachParent } from "../../storage/waits/children/each-parent.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import { Poller } from "../../util/poller.ts";
+import { Poller } from "../../util/concurrency/poller.ts";
 
 export interface ChildScanOptions {
   readonly saver: Saver;

@@ -2,6 +2,7 @@
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
+import { AgentmaticError } from "../../errors.ts";
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
@@ -21,6 +22,13 @@ export function createChildHost(
 ): ChildHost {
   const { saver, ports, enforcer } = coordinator;
   const reader = new BackgroundReader(saver, enforcer);
+  const start = async (request: BoundRequest) => {
+    const openSaver = async () => ((await reader.mayReadThread(request.threadId)) ? saver : undefined);
+    if (request.submittedBy) await refuseWaitingThread(request, ports, openSaver);
+    if (!request.streams || request.submittedBy) return (await coordinator.start(request)).runId;
+    await accept({ ...request, events: [...request.streams, "updates"], earlyUpdates: true });
+    return undefined;
+  };
   return {
     saver,
     ports,
@@ -38,13 +46,11 @@ export function createChildHost(
       return Math.min(maxQueuedChildren, Math.ceil(limit * queueShare)) - Math.min(waiting, inFlight);
     },
     checkPlaceable: (spec) => coordinator.checkPlaceable(spec),
-    async start(request) {
-      const openSaver = async () => ((await reader.mayReadThread(request.threadId)) ? saver : undefined);
-      if (request.submittedBy) await refuseWaitingThread(request, ports, openSaver);
-      if (!request.streams || request.submittedBy) return (await coordinator.start(request)).runId;
-      await accept({ ...request, events: [...request.streams, "updates"], earlyUpdates: true });
-      return undefined;
-    },
+    // A failover can lose the run between its admission and its move into a line (P32).
+    start: (request) =>
+      start(request).catch((thrown: unknown) =>
+        AgentmaticError.is(thrown, "NotFound") ? start(request) : Promise.reject(thrown),
+      ),
     async storeRefused(request, refusal) {
       (await coordinator.start({ ...request, refusal })).end.catch(() => undefined);
     },

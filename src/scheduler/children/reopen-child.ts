@@ -1,5 +1,5 @@
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
-import type { RunRecord, RunSpec } from "../../run/run-record.ts";
+import { endTimeOf, noteOf, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { type ResumeOptions, resumeOptionNames, withOptions } from "../../storage/waits/messages/stored-messages.ts";
 import { type ReopeningHost, reopenRun } from "../../storage/waits/resumes/reopen-run.ts";
@@ -21,7 +21,15 @@ export async function reopenChild(
   const { residency } = requested;
   const options = Object.fromEntries(Object.entries(requested).filter(([name]) => isOption(name))) as ResumeOptions;
   const spec = { ...withOptions(failed.spec, options), ...(residency && { residency }) };
-  return await reopenRun(host, failed, { coordinator, version: request.graph.version, spec });
+  const isAutomatic = !(await wasRetryRequested(host, failed));
+  return await reopenRun(host, failed, { coordinator, version: request.graph.version, spec, isAutomatic });
+}
+
+/** Whether a caller has retried an ancestor since the child ended. Otherwise a retry policy continues the child. */
+async function wasRetryRequested({ saver }: ReopeningHost, child: RunRecord): Promise<boolean> {
+  const parent = await saver.getRun(child.spec.parent!.runId, { omitInput: true });
+  const reopened = parent && noteOf(parent.state).reopened;
+  return reopened !== undefined && !reopened.isAutomatic && reopened.atMs >= endTimeOf(child);
 }
 
 function isOption(name: string): boolean {

@@ -161,6 +161,7 @@ export class SupervisedParent {
     if (opened && !opened.log.state.isClosed) return opened;
     this.#forgetChildrenIfSettled();
     const log = await ChildLog.open(this.#host.saver, this.#parent, this.#host.ports);
+    if (opened?.log.isObsolete) await opened.reconciler.recordLostSubmissions(log);
     this.#opened = { log, reconciler: new ChildReconciler(this.#host, log, this.#inFlight) };
     return this.#opened;
   }

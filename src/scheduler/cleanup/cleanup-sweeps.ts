@@ -6,7 +6,7 @@ import type { Ports } from "../../ports.ts";
 import type { DocumentKey } from "../../run/store/collections.ts";
 import { sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { quotaPrefix } from "../../run/store/quota-document.ts";
-import type { SweepProgress } from "../../run/store/sweep-progress.ts";
+import type { SweepProgress } from "../../run/store/sweeps/sweep-progress.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { sweepItems } from "../../storage/long-term-store/delete-expired-items.ts";
 import { finishThreadDeletions } from "../../storage/retention/deletion/delete-thread.ts";

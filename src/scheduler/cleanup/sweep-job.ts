@@ -19,10 +19,10 @@ import {
   readSweepPosition,
   type SweepPosition,
   writeSweepDocument,
-} from "../../run/store/sweep-documents.ts";
-import { noProgress, type SweepProgress } from "../../run/store/sweep-progress.ts";
+} from "../../run/store/sweeps/sweep-documents.ts";
+import { noProgress, type SweepProgress } from "../../run/store/sweeps/sweep-progress.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { Poller, type PollerOptions } from "../../util/poller.ts";
+import { Poller, type PollerOptions } from "../../util/concurrency/poller.ts";
 
 interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "subject"> {
   /** The store of one zone, which holds the due time. */

@@ -10,7 +10,7 @@ import {
   type ZonedDocuments,
 } from "../../run/store/document-index.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
-import { DueTimePoller, type FireOutcome } from "../../run/store/due-time-poller.ts";
+import { DueTimePoller, type FireOutcome } from "../../run/store/sweeps/due-time-poller.ts";
 import { indexedVersionOf } from "../../storage/retention/collections/declared-documents.ts";
 import type { IndexRepair } from "./index-repair.ts";
 

@@ -20,8 +20,8 @@ import {
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { onRunReplaced } from "../../storage/waits/thread-runs/end-reports.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
+import { Semaphore } from "../../util/concurrency/semaphore.ts";
 import { outsideRequest } from "../../util/outside-request.ts";
-import { Semaphore } from "../../util/semaphore.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
 import { DueDocuments } from "../documents/due-documents.ts";

@@ -13,7 +13,7 @@ import { standaloneJobIntervalsMs } from "../../run/background-job.ts";
 import type { Json } from "../../run/request/json-types.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { neverMs } from "../../run/store/schedule-documents.ts";
-import { Poller } from "../../util/poller.ts";
+import { Poller } from "../../util/concurrency/poller.ts";
 import type { DocumentCollection, DocumentEntry } from "../documents/document-collection.ts";
 import { hasSameTimes, nextTickMs } from "./next-tick.ts";
 

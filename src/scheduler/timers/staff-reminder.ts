@@ -6,7 +6,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isStaffApproval } from "../../run/chat/approval-request.ts";
-import { reminderRunId } from "../../run/derive-run-id.ts";
+import { reminderRunId } from "../../run/derived-ids/derive-run-id.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { type BackoffTask, storeNextTimer } from "../../run/store/backoff-timer.ts";

@@ -3,7 +3,7 @@
 import { backgroundPorts, type Ports } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import type { ParentRef, RunRecord } from "../../run/run-record.ts";
-import { DueTimePoller } from "../../run/store/due-time-poller.ts";
+import { DueTimePoller } from "../../run/store/sweeps/due-time-poller.ts";
 import {
   type ChildTimer,
   decodeTimer,

@@ -1,7 +1,7 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { backgroundPorts } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
-import { Poller } from "../../util/poller.ts";
+import { Poller } from "../../util/concurrency/poller.ts";
 
 /** Returns the job that starts a held run if the run ahead of it ended where no coordinator saw it, or just before a crash (P15). */
 export function createHeldRunScan(

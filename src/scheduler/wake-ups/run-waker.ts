@@ -1,4 +1,8 @@
-/** Wakes one store's paused runs when they are due. Any number of processes may do so, because each wake-up goes to only one (P37). */
+/**
+ * Wakes one store's paused runs when they are due. It keeps a single timer, for the earliest due time that it knows. Each poll wakes the
+ * due runs and returns the next due time. The saver reports the due times that this process stores, and a periodic poll finds those of
+ * other processes. Any number of processes may poll, because the store gives each wake-up to only one (P37).
+ */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";

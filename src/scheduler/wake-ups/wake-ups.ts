@@ -35,7 +35,10 @@ export class WakeUps implements BackgroundJob {
     await Promise.all(this.#wakers?.all.map((waker) => waker.close()) ?? []);
   }
 
-  /** A request at the edge starts no jobs, but wakes what its own runs have made due. */
+  /**
+   * Arranges the wake-up of a run that has just paused, or of the parent of a child that has ended. It starts the waker if necessary,
+   * because a coordinator that lives for one request, as on an edge runtime, never calls `start`.
+   */
   #onEnded(end: RunEnd, { runId, threadId, parent }: SpecSummary): void {
     const waker = this.#wakers?.forRun(runId);
     if (parent) waker?.start();

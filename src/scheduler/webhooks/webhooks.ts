@@ -20,8 +20,8 @@ import { countReopenings, nextIdleCheckMs, orphanMs } from "../../run/store/idle
 import { confirmWebhook, type Stop, stopOf, type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
 import { toBase64 } from "../../storage/checkpoint/codec/base64.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
+import { raceAbort } from "../../util/concurrency/race-abort.ts";
 import { outsideRequest } from "../../util/outside-request.ts";
-import { raceAbort } from "../../util/race-abort.ts";
 import { withoutStacks } from "../../util/safe-error.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
 import { DueDocuments } from "../documents/due-documents.ts";

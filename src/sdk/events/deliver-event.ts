@@ -64,10 +64,12 @@ export async function deliverEvent(event: string, data: unknown, ctx: WorkflowCo
     );
   const cancelled = await forEach(cancels, async (graph, stored) => {
     const keys = stored ?? (await ctx.task({ name: "key", id: graph }, () => selectKeys(findPlan(graph))));
-    const events = listStartingEvents(plans?.get(graph));
+    const plan = plans?.get(graph);
+    const isStarted = plan && starts.some(([name, isChosen]) => name === graph && isChosen);
+    const request = { graph, events: listStartingEvents(plan), starts: isStarted ? { plan, input: data } : undefined };
     const { cancelRuns } = ctx as unknown as CancellingContext;
     const calls = keys.map((key, index) =>
-      cancelRuns({ graph, keyAddress: key ?? undefined, events }, { id: `${graph}/${index}` }),
+      cancelRuns({ ...request, keyAddress: key ?? undefined }, { id: `${graph}/${index}` }),
     );
     return (await Promise.all(calls)).flat();
   });

@@ -4,7 +4,7 @@ import { hashArguments } from "../../engine/records/calls/stored-call.ts";
 import type { TaskAttempt } from "../../engine/scope/task-attempt.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
-import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
+import { toIdempotencyUuid } from "../../run/derived-ids/idempotency-uuid.ts";
 import type { SubmitOptions } from "./config/invoke-config.ts";
 
 /** How often each execution of a node has submitted, by graph and options. */

@@ -5,7 +5,7 @@ import type { Principal } from "../../run/auth/principal.ts";
 import { type FindStoredId, TenantNamespace } from "../../run/auth/tenant-isolation.ts";
 import { mapErrorRunId } from "../../run/errors/idempotent-retry-advice.ts";
 import { checkId, withoutZone, zoned, zoneOf } from "../../run/ids.ts";
-import { checkTenant, ownerOf, tenantOf } from "../../run/owner.ts";
+import { checkTenant, namedTenant, ownerOf, tenantOf } from "../../run/owner.ts";
 import { checkObject, isObject } from "../../run/request/field-validators.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { SignalOptions } from "../../run/request/signal-request.ts";
@@ -14,6 +14,7 @@ import { loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { callerSubject, type InvokeConfig, type WithSubject } from "../state-graph/config/invoke-config.ts";
 import { readOwnRun } from "../state-graph/execute-run-call.ts";
+import { checkThreadIsInTenant } from "../state-graph/stored-runs.ts";
 import type { CallBody } from "../url-client/protocol.ts";
 import { denied, useBackendAdvice } from "./end-user-limits.ts";
 
@@ -95,11 +96,19 @@ export class CallerScope {
    *
    * A thread without runs must have the user and the graph in its ID. So end users cannot race for an ID, take one that a backend
    * will use for someone else, or put two graphs on one thread with simultaneous calls.
+   *
+   * A backend whose tenant comes from `contextOf` gets `NotFound` for a thread of no tenant, or `AlreadyExists` if it sends input.
    */
-  async checkThread(saver: Saver, config: ScopedConfig, graph: string): Promise<void> {
+  async checkThread(saver: Saver, config: ScopedConfig, graph: string, isInput: boolean): Promise<void> {
     const { user: endUser } = this.principal;
-    if (endUser === undefined) return;
     const { threadId } = config;
+    if (endUser === undefined) {
+      // A token's IDs have its prefix, or have been found to be its own.
+      const confinedTo = this.principal.tenant === undefined ? namedTenant(this.context) : undefined;
+      if (confinedTo !== undefined)
+        await checkThreadIsInTenant(saver, threadId, confinedTo, isInput ? "AlreadyExists" : "NotFound");
+      return;
+    }
     const tenant = tenantOf(config);
     // A tenant's name has no colon, so the prefix of a user without a tenant is outside all tenants.
     const userPrefix = `${tenant === undefined ? "" : `${tenant}/`}user:${endUser}/`;

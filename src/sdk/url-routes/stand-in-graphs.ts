@@ -8,8 +8,9 @@ import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { BoundRequest, Runner } from "../../run/runner-interface.ts";
+import { checkNeedsNoCode } from "../../run/versions/check-needs-no-code.ts";
 import { servesVersion } from "../../run/versions/graph-version.ts";
-import { defaultEntry, readCatalog } from "../../run/versions/graph-version-catalog.ts";
+import { type CatalogEntry, defaultEntry, readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { createLruCache, type LruCache } from "../../util/create-lru-cache.ts";
@@ -28,6 +29,8 @@ export interface GraphHost {
   readonly ports: Ports;
   readonly region: string;
   readonly zones: Zones;
+  /** Returns a workflow's own plan, if this process has its code. */
+  findPlan(name: string): Plan | undefined;
 }
 
 export interface GraphSelector {
@@ -67,6 +70,7 @@ export class StandInGraphs {
     if (cached && !isEndUser) return cached;
     let parsesContext = false;
     let isAgent = false;
+    let entryWithoutCode: CatalogEntry | undefined;
     const readPlan = async () => {
       const catalog = await readCatalog(saver.zones?.get(zone) ?? saver, name).catch(emptyIfNotSetUp);
       const matching = catalog.filter((entry) => version === undefined || servesVersion(entry.version, version));
@@ -74,13 +78,17 @@ export class StandInGraphs {
       isAgent = matching.some(({ agent }) => agent);
       const plan = buildStandInPlan(name, matching, version);
       if (isEndUser) for (const entry of matching) checkEndUserGraph(name, entry);
-      return isEndUser ? toEndUserPlan(plan, defaultEntry(matching)!) : plan;
+      const own = this.#host.findPlan(name);
+      entryWithoutCode = own ? undefined : defaultEntry(matching);
+      // A key or a declared ID can lead to a colleague's run, so an end user's submission of such a workflow is refused.
+      if (isEndUser) return toEndUserPlan(plan, defaultEntry(matching)!);
+      return { ...plan, ...(own?.key && { key: own.key }), ...(own?.runId && { runId: own.runId }) };
     };
     const cluster: ClusterBinding = {
       region,
       zones: zones.custom,
       defaultRule: rule,
-      runner: () => adaptRunner(withCallerRule(runner, rule), () => parsesContext, isEndUser),
+      runner: () => adaptRunner(withCallerRule(runner, rule), () => ({ parsesContext, entryWithoutCode }), isEndUser),
     };
     const options = { cluster, checkpointer: saver, ports };
     const plan = await readPlan();
@@ -109,12 +117,18 @@ function hasSameOutput(first: Plan, second: Plan): boolean {
  * Like every remote caller, a URL client must not set the identity that the LangGraph API authenticates. A graph's caller
  * usually applies its context schema, which here only the workers have.
  */
-function adaptRunner(runner: Runner, workerParsesContext: () => boolean, isEndUser: boolean): Runner {
+function adaptRunner(
+  runner: Runner,
+  describe: () => { parsesContext: boolean; entryWithoutCode: CatalogEntry | undefined },
+  isEndUser: boolean,
+): Runner {
   const start: Runner["start"] = async (original, ...rest) => {
     const request = isEndUser ? markEndUserAnswers(original) : original;
     const given = request.settings && (decodeValue(request.settings) as RunSettings);
     checkNoIdentity(given);
-    if (request.kind === "update" || !workerParsesContext()) return await runner.start(request, ...rest);
+    const { parsesContext, entryWithoutCode } = describe();
+    if (request.kind === "input") checkNeedsNoCode(entryWithoutCode, request);
+    if (request.kind === "update" || !parsesContext) return await runner.start(request, ...rest);
     const settings = encodeValue({ ...given, parseContextOf: request.graph.name }, "context");
     return await runner.start({ ...request, settings }, ...rest);
   };

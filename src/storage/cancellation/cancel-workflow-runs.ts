@@ -1,6 +1,6 @@
 /** Cancels the runs of a workflow in one tenant and zone, for `cancel({ key })` and `cancelOn`. */
 
-import { isSelected, toCancellationTerms } from "../../run/cancellation-terms.ts";
+import { isSelected, toCancellationTerms, toExclusionTerm } from "../../run/cancellation-terms.ts";
 import { zoned } from "../../run/ids.ts";
 import { tenantOf } from "../../run/owner.ts";
 import { keyLineId } from "../../run/run-places.ts";
@@ -13,6 +13,7 @@ import {
   runStatuses,
 } from "../../run/run-record.ts";
 import { storeOf } from "../../run/store/document-index.ts";
+import { eachRun } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { SearchQuery } from "../checkpoint/search-index-interface.ts";
 import { executeSearch } from "../search/execute-search.ts";
@@ -38,10 +39,15 @@ const pageSize = 1_000;
 
 /** Resolves with the IDs of the cancelled runs, oldest first. */
 export async function cancelWorkflowRuns(host: CancellationHost, request: WorkflowCancellation): Promise<string[]> {
-  const { graph, keyAddress, events, zone, tenant, preview, event } = request;
+  const { graph, keyAddress, events, zone, tenant, preview, event, declaredRunId } = request;
   const store = storeOf<Saver>(host.saver, zoned(zone, graph));
   const line = keyAddress && keyLineId(keyAddress, preview);
   const terms = toCancellationTerms({ graph, tenant: tenant ?? "", preview: preview ?? "", line });
+  if (declaredRunId) {
+    if (await store.getRun(declaredRunId, { omitInput: true })) return [];
+    // Another copy of the event may start the run meanwhile.
+    terms.push(toExclusionTerm(declaredRunId));
+  }
   const sinceMs = Math.max(0, Math.floor(event?.createdAtMs ?? host.ports.clock.wallMs()) - clockMarginMs);
   const isEarlier = ({ spec }: RunRecord) => !event || isAcceptedBefore(spec, event);
   /** Returns the run itself or its nearest ancestor that is selected and was accepted in time. */
@@ -62,10 +68,10 @@ export async function cancelWorkflowRuns(host: CancellationHost, request: Workfl
   };
   const list = async (name: string) => {
     if (name === graph && line) return await listKeyRuns(store, line);
+    if (!store.searchIndex) return await scanRuns(store, name, tenant, sinceMs);
     const runs = await searchRuns(store, name, tenant, unfinished);
-    // Without an index, this search would read every run in the store.
     const ended = { statuses: runStatuses.filter(isEnding), endedSinceMs: sinceMs };
-    return store.searchIndex ? [...(await searchRuns(store, name, tenant, ended)), ...runs] : runs;
+    return [...(await searchRuns(store, name, tenant, ended)), ...runs];
   };
   /** Whether an event in the workflow's `on` came before the cancelling one, and may still start a run. */
   const isOvertaken = ({ spec, state }: RunRecord) =>
@@ -76,8 +82,8 @@ export async function cancelWorkflowRuns(host: CancellationHost, request: Workfl
     isAcceptedBefore(spec, event) &&
     dueMsOf(spec) <= event.createdAtMs;
   const canceller = new SuccessorCanceller(host, terms, event?.runId);
-  // The work may pass on during a scan, or from an event to the workflow between their listings, so the workflow is then listed twice.
-  for (const name of events.length > 0 || !(line || store.searchIndex) ? [graph, ...events, graph] : [graph]) {
+  // The work may pass from an event to the workflow between their listings, so the workflow is then listed twice.
+  for (const name of events.length > 0 ? [graph, ...events, graph] : [graph]) {
     const runs = await list(name);
     const roots = await mapInBatches(runs, findRoot);
     await canceller.cancel(roots.filter((root) => root !== undefined));
@@ -97,6 +103,25 @@ function isAcceptedBefore(run: RunSpec, event: RunSpec): boolean {
 function dueMsOf(spec: RunSpec): number {
   const { start = { delayMs: 0 } } = decodeSettings(spec);
   return "atMs" in start ? start.atMs : spec.createdAtMs + start.delayMs;
+}
+
+/**
+ * Returns the runs that are unfinished or have ended since `sinceMs`, oldest first. A scan for unfinished runs alone would miss a job that
+ * passes on to a successor whose ID the scan has already passed.
+ */
+async function scanRuns(
+  store: Saver,
+  graph: string,
+  tenant: string | undefined,
+  sinceMs: number,
+): Promise<RunRecord[]> {
+  const runs: RunRecord[] = [];
+  for await (const run of eachRun(store, { limit: pageSize, omitInput: true })) {
+    const { spec, state } = run;
+    if (spec.graph.name !== graph || tenantOf(spec) !== tenant) continue;
+    if (!isEnding(state.status) || endTimeOf(run) >= sinceMs) runs.push(run);
+  }
+  return runs.sort((a, b) => a.spec.createdAtMs - b.spec.createdAtMs);
 }
 
 /** Returns the runs oldest first. It keeps a run whose status has changed since the index was read, because that may have left a successor. */

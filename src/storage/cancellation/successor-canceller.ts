@@ -11,6 +11,7 @@
 
 import { type Ports, sleep } from "../../ports.ts";
 import { type CancellationTerms, directOnlyTerm, isSelected } from "../../run/cancellation-terms.ts";
+import { tenantOf } from "../../run/owner.ts";
 import { isEnding, noteOf, type RunRecord } from "../../run/run-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { ChildLog } from "../waits/children/child-log.ts";
@@ -54,11 +55,11 @@ export class SuccessorCanceller {
       for (const run of runs.toReversed())
         if (run.state.status === "queued" && (await this.#cancelIfSelected(run))) cancelled.add(run);
       const successors = await mapInBatches(runs, async (run) => {
-        if (cancelled.has(run)) return await this.#readSuccessors(await this.#markIfStarted(run));
+        if (cancelled.has(run)) return await this.#readSuccessors(await this.#markIfStarted(run), run);
         // The log is written first. After a crash, a run that is still unfinished is found again.
         const log = await this.#markLog(run);
         if (await this.#cancelIfSelected(run)) cancelled.add(run);
-        return [...(await this.#readSuccessors(log)), ...(await this.#readPassedRun(run))];
+        return [...(await this.#readSuccessors(log, run)), ...(await this.#readPassedRun(run))];
       });
       for (const run of runs) if (cancelled.has(run)) this.cancelled.push(run.spec.runId);
       runs = this.#takeNew(successors.flat());
@@ -69,7 +70,7 @@ export class SuccessorCanceller {
   async cancelListenersOf(events: readonly RunRecord[]): Promise<void> {
     const terms = [...this.#terms, directOnlyTerm];
     const started = await mapInBatches(events, async (event) =>
-      this.#readSuccessors(await this.#markLog(event, terms)),
+      this.#readSuccessors(await this.#markLog(event, terms), event),
     );
     await this.cancel(started.flat().filter((run) => isSelected(run, terms)));
   }
@@ -111,17 +112,30 @@ export class SuccessorCanceller {
     return log;
   }
 
-  async #readSuccessors(log: ChildLog | undefined): Promise<RunRecord[]> {
+  /**
+   * Waits for the admissions that are under way. A run starts before the log says so, and a quick job could submit its own successor in that
+   * time, and so stay ahead for good. The run is therefore looked for under its usual ID too.
+   */
+  async #readSuccessors(log: ChildLog | undefined, parent: RunRecord): Promise<RunRecord[]> {
     if (!log) return [];
     const { clock, timers } = this.#host.ports;
     const calls = log.state.children.filter(({ start }) => !start.isCancellation);
-    const isAdmitting = () => !log.state.isClosed && calls.some(({ start, end }) => start.submissionId && !end);
+    const found = new Map<Child, RunRecord>();
+    const listAdmitting = () =>
+      log.state.isClosed ? [] : calls.filter((call) => call.start.submissionId && !call.end && !found.has(call));
+    const lookFor = async (call: Child) => {
+      const run = await this.#readStarted(log, log.submittedRunIdOf(call, tenantOf(parent.spec)));
+      if (run) found.set(call, run);
+    };
     const untilMs = clock.monotonicMs() + maxAdmissionWaitMs;
-    for (let pollMs = 2; isAdmitting() && clock.monotonicMs() < untilMs; pollMs = Math.min(2 * pollMs, maxPollMs)) {
-      await sleep(timers, pollMs);
+    for (let pollMs = 1; clock.monotonicMs() < untilMs; pollMs = Math.min(1.25 * pollMs, maxPollMs)) {
+      await Promise.all(listAdmitting().slice(0, runsAtOnce).map(lookFor));
+      if (listAdmitting().length === 0) break;
+      await sleep(timers, Math.floor(pollMs));
       await log.refresh();
     }
-    return (await mapInBatches(calls, (call) => this.#readRun(log, call))).filter((run) => run !== undefined);
+    const runs = await mapInBatches(calls, async (call) => found.get(call) ?? (await this.#readRun(log, call)));
+    return runs.filter((run) => run !== undefined);
   }
 
   /** Returns the run that gets the signals which this one has not taken. It may have succeeded just before its cancellation. */
@@ -142,6 +156,10 @@ export class SuccessorCanceller {
     const runId = start.submissionId
       ? (await log.readPayload<{ readonly __end__: string }>(end!.result)).__end__
       : log.idOf(child);
+    return await this.#readStarted(log, runId);
+  }
+
+  async #readStarted(log: ChildLog, runId: string): Promise<RunRecord | undefined> {
     const run = await this.#host.saver.getRun(runId, { omitInput: true });
     // A submission may have joined a run that someone else has started.
     return run && starterOf(run) === log.parent.runId ? run : undefined;

@@ -11,7 +11,7 @@ import type { EventKind, NoticeKind, RunEvent } from "../../run/events/run-event
 import type { RunSpec } from "../../run/run-record.ts";
 import type { RunHandle, Runner } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { raceAbort } from "../../util/race-abort.ts";
+import { raceAbort } from "../../util/concurrency/race-abort.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
 import { type FeedEvent, FeedReader, type TokenDelivery } from "./feed-reader.ts";

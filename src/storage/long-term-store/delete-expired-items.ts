@@ -3,7 +3,7 @@
 import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, itemPrefix, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { deleteObsoleteSummaries } from "../../run/store/document-summaries.ts";
-import { noProgress, type SweepProgress } from "../../run/store/sweep-progress.ts";
+import { noProgress, type SweepProgress } from "../../run/store/sweeps/sweep-progress.ts";
 import { decodeItemRecord, isExpired } from "./item-record.ts";
 
 /**

@@ -3,7 +3,7 @@
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Json } from "../../run/request/json-types.ts";
 import { redactedMarker } from "../../run/telemetry/tracing/content-recorder.ts";
-import { findClientKeys, findEnvironmentKeys, keyName, removeKeys } from "../../util/client-keys.ts";
+import { findClientKeys, findEnvironmentKeys, keyName, removeKeys } from "../../util/secrets/client-keys.ts";
 
 const secretName =
   /(key|token|auth|headers|cookies?|^env)$|secret|passw|passphrase|authorization|authentication|credential|api_?key|connection_?string|jwt|bearer/i;

@@ -8,7 +8,7 @@ import { logNames, type RunSpec } from "../../run/run-record.ts";
 import type { DocumentKey } from "../../run/store/collections.ts";
 import { deleteByKey, isUnreadable, putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
 import type { ContentRecorder } from "../../run/telemetry/tracing/content-recorder.ts";
-import { Semaphore } from "../../util/semaphore.ts";
+import { Semaphore } from "../../util/concurrency/semaphore.ts";
 import { ownersOf } from "../checkpoint/erasure/callers-for-erasure.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { type CallContent, CallKeys, decodeCallDocument, encodeCallDocument, type Sections } from "./call-documents.ts";

@@ -2,7 +2,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { ModelCall } from "../../run/api/model-call.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { Semaphore } from "../../util/semaphore.ts";
+import { Semaphore } from "../../util/concurrency/semaphore.ts";
 import { CallKeys, decodeCallDocument } from "./call-documents.ts";
 
 /** Assembles a call from its parts. The caller must have checked the run's residency rule. Throws `NotFound`. */

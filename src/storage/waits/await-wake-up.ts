@@ -116,7 +116,10 @@ export function isDue({ state }: RunSummary, { clock }: Pick<Ports, "clock">): b
   return (state.pause?.dueMs ?? Number.POSITIVE_INFINITY) <= clock.wallMs();
 }
 
-/** Returns the time until the next check of a follower that began at the monotonic `startedMs`. `dueMs` is wall time. */
+/**
+ * Returns the delay before a waiting caller reads the run again. It grows by a tenth of the time since the monotonic `startedMs`, but never
+ * passes `dueMs`, which is wall time.
+ */
 export function followDelayMs(
   { clock, timers }: Ports,
   startedMs: number,

@@ -36,6 +36,30 @@ export async function isOtherTenantsThread(saver: Saver, threadId: string, tenan
   return isOtherTenant(await findOwner(saver, threadId, tenant), { tenant });
 }
 
+/** Whether the thread is in use for another tenant or for none. A caller that a server confines to `tenant` must not reach it. */
+export async function isThreadOutsideTenant(saver: Saver, threadId: string, tenant: string): Promise<boolean> {
+  const owner = await findOwner(saver, threadId, tenant);
+  if (owner || hasTenantPrefix(threadId, tenant)) return isOtherTenant(owner, { tenant });
+  const [record, head, [run]] = await Promise.all([
+    loadThreadRecord(saver, threadId),
+    saver.head(threadId),
+    saver.listRuns({ threadId, limit: 1, omitInput: true, strict: false }),
+  ]);
+  if (!record && !head?.checkpointId && !run) return false;
+  // The tenant may have claimed the thread and started it since the first read.
+  return namedTenant((await findOwner(saver, threadId, tenant)) ?? {}) !== tenant;
+}
+
+/** Throws `code` if `isThreadOutsideTenant`. */
+export async function checkThreadIsInTenant(
+  saver: Saver,
+  threadId: string,
+  tenant: string,
+  code: "AlreadyExists" | "NotFound",
+): Promise<void> {
+  if (await isThreadOutsideTenant(saver, threadId, tenant)) throw otherTenantError(code);
+}
+
 /** Returns the tenant that owns the thread, if any. */
 export async function findThreadTenant(saver: Saver, threadId: string): Promise<string | undefined> {
   return namedTenant((await findOwner(saver, threadId)) ?? {});

@@ -12,6 +12,8 @@ export interface WakeOptions {
   /** The paused state to wake from, such as that of a reopened run. Default: the run's own. */
   readonly from?: RunState | undefined;
   readonly spec?: RunSpec | undefined;
+  /** Set if the run is due already, and the caller need not know why it was not woken. */
+  readonly onlyIfFree?: boolean;
 }
 
 /**
@@ -22,7 +24,10 @@ export async function wakeRun(saver: Saver, run: RunRecord, options: WakeOptions
   const { coordinator, atMs, spec } = options;
   const paused = { ...(options.from ?? run.state), revision: run.state.revision };
   const woken = await saver.waits.replaceRun(run, { state: wokenState(paused, coordinator, atMs), spec, active: true });
-  const stored = woken ?? (await saver.waits.replaceRun(run, { state: dueState(paused), spec }));
+  // The first write fails if the thread is busy or the revision is out of date. The second tells them apart, since only the latter fails
+  // it.
+  const stored =
+    woken || options.onlyIfFree ? woken : await saver.waits.replaceRun(run, { state: dueState(paused), spec });
   if (stored) announceThreadChange(saver, run.spec.threadId);
   return stored;
 }

@@ -4,7 +4,7 @@
  */
 
 import { canRetry, isAnswerRejection } from "../../run/classify-run-end.ts";
-import { deriveRunId } from "../../run/derive-run-id.ts";
+import { deriveRunId } from "../../run/derived-ids/derive-run-id.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, noteOf, type RunAnswer, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";

@@ -224,14 +224,14 @@ export function keyPlaceOf({ spec, ticket }: RunRecord): Place {
   return { line: keyLineId(spec.threadId), name: spec.graph.name, limit: 1, position: ticket, isKey: true };
 }
 
-async function replace(saver: Saver, record: RunRecord, change: RunChange): Promise<void> {
+export async function replace(saver: Saver, record: RunRecord, change: RunChange): Promise<void> {
   if (await saver.waits.replaceRun(record, change)) return;
   const text = `Run ${record.spec.runId} has changed during the migration. Stop every process that uses the store, and migrate again.`;
   throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "store-in-use" } });
 }
 
 /** A damaged thread must not keep its store from being upgraded. */
-async function unlessCorrupt<T>(read: () => Promise<T>): Promise<T | undefined> {
+export async function unlessCorrupt<T>(read: () => Promise<T>): Promise<T | undefined> {
   try {
     return await read();
   } catch (thrown) {

@@ -3,17 +3,21 @@
  * front of the key's line, so that later runs wait for them or replace them.
  */
 
+import { awaitsStart } from "../../engine/driver/waits/delayed-start.ts";
 import { isHaltedRun } from "../../run/errors/halting-refusals.ts";
 import { isWriter } from "../../run/former-records.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
-import type { RunRecord } from "../../run/run-record.ts";
+import { addNote, initialState } from "../../run/lifecycle/state-transitions.ts";
+import { withPlace } from "../../run/run-places.ts";
+import { anyone, type RunRecord } from "../../run/run-record.ts";
 import { putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { isKeyThread } from "../../run/workflow-key.ts";
 import { threadQueryMax } from "../../storage/checkpoint/history-maintenance-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { encodeEntry, entryOf, listEntries, readHolders } from "../../storage/waits/lines/line-documents.ts";
-import { keyPlaceOf } from "../chains/convert-thread.ts";
+import { readWaitingHead } from "../../storage/waits/pending-waits.ts";
+import { keyPlaceOf, replace, unlessCorrupt } from "../chains/convert-thread.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 import { eachLivePage } from "./each-live-page.ts";
 import { insertHolders } from "./insert-holders.ts";
@@ -42,10 +46,28 @@ async function planThread(context: MigrationContext, threadId: string): Promise<
   const { saver } = context;
   const runs = await listUnfinished(saver, threadId);
   const missing = await selectMissing(saver, runs);
-  return {
-    count: missing.length,
-    convert: async () => void (missing.length > 0 && (await lineUp(context, runs, missing))),
+  const delayed = runs[0] && (await isDelayed(saver, runs[0])) ? [runs[0]] : [];
+  const convert = async () => {
+    for (const run of delayed) await queueDelayedRun(context, run);
+    if (missing.length > 0) await lineUp(context, runs, missing);
   };
+  return { count: new Set([...missing, ...delayed]).size, convert };
+}
+
+/** Whether the run is paused before its first node. One that is already due starts instead. */
+async function isDelayed(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
+  if (!state.pause?.dueMs || spec.kind !== "input") return false;
+  const head = await unlessCorrupt(() => readWaitingHead(saver, spec.threadId));
+  return head !== undefined && awaitsStart(head);
+}
+
+/** A delayed or debounced run of a key now waits for its start unclaimed, in its line. Only there can a later run replace it. */
+async function queueDelayedRun({ saver, ports }: MigrationContext, run: RunRecord): Promise<void> {
+  const { pause, coordinator, attempt } = run.state;
+  const places = withPlace(run, { ...keyPlaceOf(run), startMs: pause!.dueMs! });
+  const { revision, history } = addNote(run, { places }, ports.clock.wallMs());
+  const state = { ...initialState(coordinator && anyone), attempt: attempt + 1, revision, history };
+  await replace(saver, run, { state });
 }
 
 /** Returns the thread's unfinished runs, with the one that has begun first. In a dry run, each pause of a run counts. */

@@ -1,15 +1,10 @@
 import type { UIMessage } from "@ai-sdk/react";
 import type { ReactNode } from "react";
-import { ToolCard } from "./tool-card.tsx";
+import { type CardContext, ToolCard } from "./tool-card.tsx";
 
-export interface MessageProps {
-  message: UIMessage;
-  /** Set until the server has the user's message, or the decisions in an assistant message. */
-  delivery: "sending" | "unsent" | undefined;
+export interface MessageProps extends CardContext {
   /** Says that the answer was stopped or is incomplete. */
   note?: string | undefined;
-  onDecision(decision: { id: string; approved: boolean }): void;
-  unsentButtons: ReactNode;
 }
 
 export function Message(props: MessageProps) {

@@ -1,9 +1,17 @@
 import type { UIMessage } from "@ai-sdk/react";
-import { Fragment } from "react";
+import { Fragment, type ReactNode } from "react";
 import { describeTool } from "../public/describe.js";
-import type { MessageProps } from "./message.tsx";
 
-interface Props extends MessageProps {
+/** What a card needs of the message that it is part of. */
+export interface CardContext {
+  message: UIMessage;
+  /** Set until the server has the user's message, or the decisions in an assistant message. */
+  delivery: "sending" | "unsent" | undefined;
+  onDecision(decision: { id: string; approved: boolean }): void;
+  unsentButtons: ReactNode;
+}
+
+interface Props extends CardContext {
   part: Extract<UIMessage["parts"][number], { toolCallId: string }>;
 }
 

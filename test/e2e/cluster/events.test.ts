@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
-import { applyRepairs, previewRepairs } from "../../../src/run/api/repair-runs.ts";
+import { applyRepairs, previewRepairs } from "../../../src/run/api/repair/repair-runs.ts";
 import { encrypted, KeyRing, RegionalSaver } from "../../../src/storage/savers.ts";
 import { freePort } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";

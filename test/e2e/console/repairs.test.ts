@@ -1,7 +1,7 @@
 /** The repair dialog leaves out what could do harm, offers the choices that it needs, and reports what the server has done. */
 import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest";
 import { applyRepairs, createApp, previewRepairs } from "../../../adapters/app/mod.ts";
-import { workflow } from "../../../src/mod.ts";
+import { type Workflow, workflow } from "../../../src/mod.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import type { ConsolePage } from "./console-page.ts";
 import { serveConsole, tokens } from "./served-console.ts";
@@ -19,7 +19,11 @@ const pay = workflow("pay", (_: string, ctx) =>
     isDown ? new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)) : "sent",
   ),
 );
-const app = createApp({ graphs: { mail, letter, campaign, pay }, store: "memory:" });
+const pager: Workflow<number, void> = workflow("pager", async (page: number, ctx) => {
+  await ctx.waitForSignal("next");
+  await ctx.submit(pager, page + 1, { runId: `page-${page + 1}` });
+});
+const app = createApp({ graphs: { mail, letter, campaign, pay, pager }, store: "memory:" });
 const stack = new AsyncDisposableStack();
 let ui: ConsolePage;
 
@@ -49,6 +53,17 @@ it("shows how a group's errors differ, and counts only the runs that it has rest
   await ui.press("Restart 4 runs");
   for (const text of ["Restarted 2 runs", "1 run had already been restarted", "1 run had ended or changed"])
     await ui.see(text, ".outcomes");
+});
+
+it("cancels the successor of a run that has ended since a filter selected it", async () => {
+  await app.runs.submit({ graph: "pager", runId: "page-1", input: 1 });
+  await ui.open("runs?graph=pager");
+  await ui.press("Select all matching");
+  await ui.see("1 selected");
+  await app.graphs.pager.run("page-1").signal("next");
+  await app.runs.wait("page-1");
+  await ui.press("Cancel", "Cancel their successors");
+  expect((await app.runs.wait("page-2")).run.status).toBe("cancelled");
 });
 
 it("starts a task with one attempt again only if the operator asks for that", async () => {

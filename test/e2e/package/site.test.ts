@@ -41,6 +41,7 @@ test.each([
   ["createApp", "backend/app"],
   ["cron", "guides/jobs"],
   ["approval", "guides/waits"],
+  ["human in the loop", "guides/waits"],
   ["debounce", "guides/jobs"],
   ["encryption", "operations/security"],
   ["residency", "eu/residency"],
@@ -68,6 +69,14 @@ test("the index leads into the tutorial, and a name in a guide to the API refere
   await page.goto(`${url}/guides/workflows.html`);
   await page.click(".vp-doc a:has(code:text-is('ctx.task'))");
   await page.waitForSelector(".tsd-page-title h1:has-text('NodeContext')");
+});
+
+test("an address works without its extension or its last slash", async () => {
+  await page.goto(`${url}/start/tutorial`);
+  await page.waitForSelector(".vp-doc._start_tutorial");
+  await page.goto(`${url}/api`);
+  expect(await page.evaluate("location.pathname")).toBe("/api/");
+  await page.waitForSelector(".tsd-page-title");
 });
 
 test("an option's value does not link to the function of that name", async () => {

@@ -57,8 +57,8 @@ export const backendChecks = [
   checkFailures,
   checkQueue,
 ];
-export const allChecks = [
-  ...backendChecks,
+/** These mostly wait for the page's polls and timeouts. They share no order and no scripted failure with the others. */
+const pageChecks: typeof backendChecks = [
   checkUnsent,
   checkOtherUser,
   checkRetry,
@@ -67,8 +67,15 @@ export const allChecks = [
   checkUnsentDecision,
   checkHungServer,
 ];
+export const allChecks = [...backendChecks, ...pageChecks];
 
+/** Runs the checks of the page beside those of the backend. */
 export async function expectTruthfulChat(site: Site, checks = allChecks): Promise<void> {
+  const groups = Map.groupBy(checks, (check) => pageChecks.includes(check));
+  await Promise.all([...groups.values()].map((group) => runChecks(site, group)));
+}
+
+async function runChecks(site: Site, checks: typeof allChecks): Promise<void> {
   for (const check of checks) {
     const context = await site.browser.newContext({ viewport: phone });
     const tab = await Tab.open(site, context);

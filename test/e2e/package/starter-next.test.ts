@@ -60,9 +60,10 @@ function createNextProject(): string {
   cpSync(join(cwd, "vendor/agentmatic"), join(cwd, "node_modules/agentmatic"), { recursive: true });
   linkPrograms(cwd);
   symlinkSync("../next/dist/bin/next", join(cwd, "node_modules/.bin/next"));
-  // Turbopack follows no link that leaves its root.
   const config = join(cwd, "next.config.ts");
-  const turbopack = `export default { turbopack: { root: ${JSON.stringify(parse(cwd).root)} },`;
+  // Turbopack follows no link that leaves its root. No test reads a source map or builds twice.
+  const turbopack = `export default { turbopack: { root: ${JSON.stringify(parse(cwd).root)} },
+    experimental: { turbopackSourceMaps: false, turbopackInputSourceMaps: false, turbopackFileSystemCacheForBuild: false },`;
   writeFileSync(config, readFileSync(config, "utf8").replace("export default {", turbopack));
   return cwd;
 }
@@ -130,6 +131,7 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   await chat.see("Done", ".tool");
   await expect.poll(() => chat.count("output:empty")).toBe(1);
   expect(chat.errors).toEqual([]);
+  await page.close();
   return last;
 }
 
@@ -155,7 +157,7 @@ it(
     await browserPage.evaluate("document.querySelector('form').requestSubmit()");
     await page.see("Which order number");
     expect(page.errors).toEqual([]);
-    await browserPage.goto("about:blank");
+    await browserPage.close();
 
     const kill = async () => {
       process.kill(Number(/Refunding order 7 in process (\d+)/.exec(server.output)![1]), "SIGKILL");

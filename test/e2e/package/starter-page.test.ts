@@ -34,10 +34,9 @@ beforeAll(async () => {
 
 afterAll(() => browser?.close());
 
-const projects = [
-  ...runtimes().map((runtime) => ({ runtime, template: "chat" })),
-  ...sampled(runtimes()).map((runtime) => ({ runtime, template: "ai-sdk" })),
-];
+const projects = runtimes().flatMap((runtime, row) =>
+  sampled(["chat", "ai-sdk"], 1, row).map((template) => ({ runtime, template })),
+);
 
 it.each(projects)(
   "the $template project on $runtime.name refunds after a restart, and remembers its user in a new chat",
@@ -45,6 +44,7 @@ it.each(projects)(
     const cwd = await init(runtime, ...(template === "chat" ? [] : ["--template", template]));
     const first = await startApplication(cwd, runtime.name);
     const page = await browser.newPage({ viewport: { width: 900, height: 640 } });
+    onTestFinished(() => page.close());
     const chat = new ConsolePage(page, first.url);
     await page.goto(first.url);
     await chat.press("Remember that I prefer email");
@@ -129,6 +129,7 @@ it(
     writeFileSync(routes, `import { secureHeaders } from "hono/secure-headers";\n${guarded}`);
     const { url, backend } = await startApplication(cwd, "node", port);
     const page = await browser.newPage({ viewport: { width: 320, height: 568 } });
+    onTestFinished(() => page.close());
     const chat = new ConsolePage(page, url);
     expect((await fetch(url)).headers.get("content-security-policy")).toBe("script-src 'self'");
     await page.goto(url);

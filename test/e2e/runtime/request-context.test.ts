@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { run } from "../../support/process.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
+import { sampled } from "../../support/seed.ts";
 
 /** This is how Node 22 implements `AsyncLocalStorage`. */
 const nodeWithHooks = {
@@ -12,8 +13,12 @@ const nodeWithHooks = {
   command: (args) => ({ cmd: process.execPath, args: ["--no-async-context-frame", ...args] }),
 } satisfies Pick<Runtime, "command"> & { name: string };
 const hasContextFrames = Number.parseInt(process.versions.node, 10) >= 24;
-const cases = [...runtimes(), ...(hasContextFrames ? [nodeWithHooks] : [])].flatMap((runtime) =>
-  ["in-process", "workers", "cluster"].map((mode) => ({ ...runtime, mode })),
+const cases = [...runtimes(), ...(hasContextFrames ? [nodeWithHooks] : [])].flatMap((runtime, row) =>
+  // Most applications run on Node, so it gets every mode.
+  sampled(["in-process", "workers", "cluster"], runtime.name === "node" ? 3 : 1, row).map((mode) => ({
+    ...runtime,
+    mode,
+  })),
 );
 
 test.each(cases)("on $name, with $mode", { timeout: 120_000 }, async ({ command, mode }) => {

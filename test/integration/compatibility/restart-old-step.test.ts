@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import type { NodeRunContext } from "../../../src/mod.ts";
-import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
+import { describeRetryPreview } from "../../../src/run/api/repair/describe-retry-preview.ts";
 import { root } from "../../support/imports.ts";
 import { run as runProcess } from "../../support/process.ts";
 import { checkoutRelease } from "../../support/releases.ts";

@@ -4,17 +4,24 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
-import { workflow } from "../../../src/mod.ts";
+import { type Workflow, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { invite } from "../../fixtures/body-values/graph.ts";
 import { defineInvite } from "../../fixtures/salted-body-values/graph.ts";
+import { defineInvite as defineTimedInvite } from "../../fixtures/timer-delays/graph.ts";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
 
-async function finishStoredRun(fixture: string, graph: typeof invite): Promise<unknown> {
+const createPorts = () => virtualPorts({ seed: 2, startAt: "2027-02-01T00:00:00.000Z" });
+
+async function finishStoredRun<Output>(
+  fixture: string,
+  graph: Workflow<unknown, Output>,
+  ports = createPorts(),
+): Promise<unknown> {
   const path = join(createProject(), "store.db");
   writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures", fixture, "store.db.gz"))));
-  const ports = virtualPorts({ seed: 2, startAt: "2027-02-01T00:00:00.000Z" });
   const app = createApp({ graphs: { invite: graph }, store: `sqlite://${path}`, ports });
   await app.start();
   const run = app.graphs.invite.run("invite");
@@ -56,3 +63,15 @@ test("its counts of UUIDs halt code that draws more", async () => {
   const halt = { details: { reason: "replay-uuids-shifted" } };
   await expect(finishStoredRun("salted-body-values", defineInvite(io, true))).rejects.toMatchObject(halt);
 });
+
+test.each([
+  { timeoutMs: 60_000, firesEarly: false },
+  { timeoutMs: 70_000, firesEarly: true },
+])(
+  "a run that has stored a timer's delay of 60000 ms fires only another early: %j",
+  async ({ timeoutMs, firesEarly }) => {
+    const ports = createPorts();
+    const graph = defineTimedInvite(timeoutMs, () => sleep(ports.timers, 1_000));
+    expect(await finishStoredRun("timer-delays", graph, ports)).toBe(firesEarly);
+  },
+);

@@ -303,6 +303,22 @@ test.each([
   expect(site.log).toEqual(expected);
 });
 
+test("a delayed run waits in its key's line, and its cancellation starts the next", async () => {
+  const site = await createSite();
+  const old = await site.start(release07);
+  const startAt = Date.now() + hourMs;
+  await old.graphs.keyed.submit({ id: "delayed" }, { runId: "delayed", startAt });
+  await until(async () => (await old.runs.get("delayed")).status === "interrupted", { what: "the delay" });
+  await submitAndWait(old, "keyed", { id: "next" });
+
+  const app = await site.upgrade();
+  await until(async () => (await app.runs.get("delayed")).waiting?.reason === "start", { what: "the line" });
+  expect(await app.runs.get("delayed")).toMatchObject({ status: "queued", waiting: { untilMs: startAt } });
+  await app.runs.cancel("delayed");
+  await app.graphs.keyed.run("next").result();
+  expect(site.log).toEqual(inTurn("next"));
+});
+
 test("a keyed run that was paused still reads the result of the run before it", async () => {
   const site = await createSite();
   const old = await site.start(release07);

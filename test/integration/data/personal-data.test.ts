@@ -12,6 +12,7 @@ import {
   KeyRing,
   ThreadExpiry,
 } from "../../../src/storage/savers.ts";
+import { chooseReceiver, receiptKeyOf } from "../../../src/storage/waits/messages/signal-receipts.ts";
 import { collect } from "../../support/collect.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
@@ -70,10 +71,12 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   for (const { spec } of await saver.listRuns({ threadId: `${people[0]!.tenant}/${people[0]!.tag}-asleep`, limit: 1 }))
     for (const name of ["usage", "report"])
       await saver.putDocument({ key: `${name}/${spec.runId}`, value, version: "1", expected: null });
-  // A process that dies between the two writes of an operation leaves a timer.
+  // A process that dies between the two writes of an operation leaves a timer, or a receipt without its signal.
   for (const { tenant, tag } of people) {
     const run = { runId: `${tenant}/${tag}-2`, threadId: `${tenant}/${tag}-asleep` };
     await storeTimerTask(saver, run, { kind: "discard", createdAtMs: 0 }, portsAt(Date.now));
+    const receiptKey = receiptKeyOf(run.threadId, "message", "key");
+    await chooseReceiver(saver, receiptKey, undefined, run.threadId, portsAt(Date.now));
   }
   // A new collection fails here until the application writes to it. Markers exist only during a deletion.
   expect(await usedPrefixes(saver, allPrefixes)).toEqual(

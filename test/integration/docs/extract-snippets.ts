@@ -32,6 +32,14 @@ export function listPages(): string[] {
   return ["README.md", ...paths.sort()];
 }
 
+/** Derives a heading's anchor as GitHub does: lower case, no punctuation, and `-` for spaces. */
+export function toAnchor(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N}\s_-]/gu, "")
+    .replace(/\s/g, "-");
+}
+
 export function snippetsOf(page: string): Snippet[] {
   return readSnippets(page, readFileSync(join(root, page), "utf8"));
 }

@@ -2,7 +2,7 @@ import { existsSync, globSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, it } from "vitest";
 import { root } from "../../support/imports.ts";
-import { listPages } from "./extract-snippets.ts";
+import { listPages, toAnchor } from "./extract-snippets.ts";
 
 const otherPages = globSync(["*.md", "deploy/README.md", "examples/*/README.md"], { cwd: root });
 
@@ -20,12 +20,6 @@ function readProse(page: string): string {
   return readFileSync(join(root, page), "utf8").replace(/^```[\s\S]*?^```/gm, "");
 }
 
-/** Derives heading anchors as GitHub does: lower case, no punctuation, and `-` for spaces. */
 function listAnchors(page: string): string[] {
-  return [...readProse(page).matchAll(/^#{1,6}\s+(.+?)\s*$/gm)].map(([, heading = ""]) =>
-    heading
-      .toLowerCase()
-      .replace(/[^\p{L}\p{N}\s_-]/gu, "")
-      .replace(/\s/g, "-"),
-  );
+  return [...readProse(page).matchAll(/^#{1,6}\s+(.+?)\s*$/gm)].map(([, heading = ""]) => toAnchor(heading));
 }

@@ -94,6 +94,8 @@ test("a repeated runId answers nothing else, and names the run", async () => {
   expect([await answer(2, "good"), await answer(2, "r")]).toEqual(["AlreadyExists", "AlreadyExists"]);
   const redelivered = app.runs.submit({ graph: "twice", threadId: "r", runId: "good", input: 1 });
   expect(await ports.settle(outcomeOf(redelivered))).toBe("AlreadyExists");
+  const invoked = app.graphs.twice.invoke(1, { threadId: "r", runId: "good" });
+  expect(await ports.settle(outcomeOf(invoked))).toBe("AlreadyExists");
   expect(await questions()).toMatchObject([{ value: "second" }]);
   expect(await ports.settle(app.runs.get("good"))).toMatchObject({ runId: "r", status: "interrupted" });
 });

@@ -4,6 +4,7 @@ import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { workflow } from "../../../src/mod.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
+import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -86,6 +87,25 @@ describe("runId", () => {
     await expect(app.graphs.receipt.submit({ session: "s" }, { signal: ["go", 1] })).rejects.toEqual(
       invalidField("signal"),
     );
+  });
+
+  it("applies to a backend's URL client", async () => {
+    const { app, ports, sent } = await deploy();
+    const handler = app.handler({ access: "open" });
+    const fetch = (url: string | URL | Request, init?: RequestInit) => handler(new Request(url, init));
+    const remote = await connectGraph("receipt", { url: "http://localhost", fetch });
+    const first = await ports.settle(remote.submit({ session: "s", note: "first" }, { tenant: "acme" }));
+    const again = await ports.settle(app.graphs.receipt.submit({ session: "s" }, { tenant: "acme" }));
+    expect([first.id, await ports.settle(first.result()), sent]).toEqual([again.id, ["acme", {}], ["first"]]);
+  });
+
+  it("refuses a schedule, whose input could run only once", async () => {
+    await expect(deploy({ schedule: { cron: "* * * * *" } })).rejects.toEqual(invalidField("schedule"));
+    const { app, start } = await deploy();
+    const run = { graph: "receipt", input: { session: "s" } };
+    for (const { runs } of [app, await start({ other: workflow("other", () => {}) })])
+      for (const times of [{ cron: "* * * * *" }, { atMs: 1 }])
+        await expect(runs.putSchedule({ scheduleId: "s", ...times, run })).rejects.toEqual(invalidField("run.graph"));
   });
 
   it("is not bypassed by a process without the code", async () => {

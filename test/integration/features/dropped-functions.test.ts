@@ -88,8 +88,10 @@ describe("a replay that waits for the lock of its dropped function", () => {
       (ctx) => work(ctx, 10 * minuteMs),
     );
     const run = await submit();
+    await ports.advance(5_000);
+    // A run that begins after the stall cannot hold the lock.
     await submit("other");
-    await ports.advance(9_000);
+    await ports.advance(4_000);
     expect(await readLog(run.id)).toEqual([]);
     await ports.advance(11_000);
     expect(await readLog(run.id)).toEqual([expect.stringContaining("#replay-stalled")]);
@@ -109,6 +111,7 @@ describe("a busy limiter that runs share halts nothing", () => {
     { busyWith: "many runs", graph: "job", count: 8, taskMs: minuteMs },
     { busyWith: "one long task", graph: "job", count: 1, taskMs: 8 * minuteMs },
     { busyWith: "the runs of another workflow", graph: "other", count: 8, taskMs: minuteMs },
+    { busyWith: "long tasks of another workflow", graph: "other", count: 2, taskMs: 8 * minuteMs },
   ] as const)("if it is busy with $busyWith", async ({ graph, count, taskMs }) => {
     const limit = createLock();
     let ms = 1;

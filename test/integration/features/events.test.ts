@@ -220,6 +220,23 @@ describe("cancelOn", () => {
     expect(await listLeft()).toHaveLength(1);
   });
 
+  it("cancels nothing for a repetition of the event that has started a run with that runId", async () => {
+    const { start, ports } = createDeployment();
+    const installed = event("installed", z.object({ id: z.string() }));
+    const sync = workflow({ name: "sync", on: installed, cancelOn: installed, runId: ({ id }) => id }, (_, ctx) =>
+      ctx.waitForSignal("never"),
+    );
+    const app = await start({ installed, sync });
+    const publish = async (id: string) => await (await app.graphs.installed.submit({ id })).result();
+    const [first, copy] = await ports.settle(Promise.all([publish("a"), publish("a")]));
+    expect([first.cancelled, copy, await ports.settle(publish("a"))]).toEqual([[], first, first]);
+    const second = await ports.settle(publish("b"));
+    expect(second.cancelled).toEqual([first.started.sync]);
+    expect(await ports.settle(publish("a"))).toEqual(first);
+    await ports.advance(30_000);
+    expect((await app.runs.get(second.started.sync!)).status).toBe("interrupted");
+  });
+
   it("passes the backlog that it cancels", async () => {
     const { start, ports } = createDeployment();
     let fetched = 0;

@@ -20,8 +20,8 @@ export interface Deployment {
   ): Promise<ReturnType<typeof createApp<Graphs>>>;
 }
 
-export function createDeployment(region?: string): Deployment {
-  const [store, ports, warnings] = [new MemoryStore(), virtualPorts(), [] as string[]];
+export function createDeployment(region?: string, startAt?: Date): Deployment {
+  const [store, ports, warnings] = [new MemoryStore(), virtualPorts({ startAt }), [] as string[]];
   const openStore = () => new MemorySaver({ store, ...(region && { region }) });
   const logger = {
     log(level: string, message: string) {

@@ -3,7 +3,7 @@
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, it } from "vitest";
 import { applyRepairs, createApp, previewRepairs } from "../../../adapters/app/mod.ts";
-import { formatFrame, formatPresent, formatRun } from "../../../bin/commands/cluster/format-run.ts";
+import { formatFrame, formatPresent, formatRun } from "../../../bin/commands/cluster/format/format-run.ts";
 import { formatTable } from "../../../bin/commands/output.ts";
 import { AgentmaticError, maxErrorChars } from "../../../src/errors.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";

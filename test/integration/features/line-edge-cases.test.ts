@@ -1,6 +1,7 @@
 /** Lines across deploys, clocks, regions and users, and with runs that outlast or repeat a holder. */
 
 import { describe, expect, it, vi } from "vitest";
+import { z } from "zod";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { encodeHead, remindersAt } from "../../../src/storage/waits/lines/line-documents.ts";
@@ -52,6 +53,27 @@ describe("the next run of a key", () => {
     await ports.settle(graphs.job.submit("3").then((run) => run.result()));
   });
 
+  it.each([{}, { concurrency: 2 }])("can be a branch of the run that holds the key, with %j", async (options) => {
+    const { start, ports } = createDeployment();
+    const log: string[] = [];
+    // The key comes from the stored input, which the schema has already transformed.
+    const input = z.string().transform((text) => ({ text }));
+    const job = workflow({ name: "job", input, key: ({ text }) => text, ...options }, async (_, ctx) => {
+      await ctx.task("begin", () => void log.push(`begin ${ctx.runId}`));
+      await ctx.task("work", () => sleep(ports.timers, 5_000).then(() => void log.push(`end ${ctx.runId}`)));
+    });
+    const { graphs, runs } = await start({ job });
+    await ports.settle(graphs.job.submit("k", { runId: "original" }));
+    await ports.advance(1_000);
+    await ports.settle(graphs.job.branch({ threadId: "original" }, "branch"));
+    const copy = graphs.job.invoke(null, { threadId: "branch", runId: "copy" });
+    await ports.advance(1_000);
+    expect((await runs.get("copy")).waiting?.reason).toBe("key");
+    const next = await ports.settle(graphs.job.submit("k", { runId: "next" }));
+    await ports.settle(Promise.all([copy, next.result()]));
+    expect(log).toEqual(["original", "copy", "next"].flatMap((id) => [`begin ${id}`, `end ${id}`]));
+  });
+
   it("cannot be a fork of the paused run that holds the key", async () => {
     const { start, ports } = createDeployment();
     const log: string[] = [];
@@ -69,6 +91,23 @@ describe("the next run of a key", () => {
     await expect(fork()).rejects.toEqual(errorWith("FailedPrecondition", { reason: "has-key" }));
     expect(log).toEqual(["1"]);
   });
+});
+
+it("accepts the submission of a holder's descendant although the line is full", async () => {
+  const { start, ports } = createDeployment();
+  const log: string[] = [];
+  const relay = workflow("relay", async (depth: number, ctx): Promise<void> => {
+    await (depth > 0 ? ctx.runChild(relay, depth - 1) : ctx.submit(job, "submitted"));
+  });
+  const concurrency = { limit: 1, maxWaiting: 1 };
+  const job = workflow({ name: "job", concurrency }, async (id: string, ctx): Promise<void> => {
+    if (id === "holder") await ctx.sleep(2_000).then(() => ctx.runChild(relay, 1));
+    await ctx.task("end", () => void log.push(id));
+  });
+  const { graphs } = await start({ job, relay });
+  for (const id of ["holder", "waiting"]) await ports.settle(graphs.job.submit(id));
+  await ports.advance(30_000);
+  expect(log).toEqual(["holder", "waiting", "submitted"]);
 });
 
 it("lets the holders' children start after a deploy has lowered their limit", async () => {

@@ -24,6 +24,7 @@ import { inApp } from "../../support/in-app.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { run, start } from "../../support/process.ts";
 import { sampled } from "../../support/seed.ts";
+import { Site } from "../../support/site.ts";
 import { until, waitUntilStable } from "../../support/wait.ts";
 import type { OneAttemptOptions } from "./one-attempt-child.ts";
 
@@ -255,6 +256,27 @@ describe("an enclosing policy", () => {
     await expect(graphs.job.invoke(0, { threadId: "t" })).rejects.toMatchObject({ code: "Timeout", ...unknown });
     expect(publish.mock.calls.length).toBeLessThan(2);
   });
+
+  test.each(["child", "middle"])(
+    "leaves it to a retry of the run, even if the %s has replaced the error",
+    async (who) => {
+      const site = new Site();
+      const publish = vi.fn(never);
+      const replaceIn = (name: string) => (error: unknown) =>
+        Promise.reject(name === who ? new Error("failed") : error);
+      const child = workflow("child", (_: number, ctx) =>
+        ctx.task({ ...once, timeout: 200 }, publish).catch(replaceIn("child")),
+      );
+      const middle = workflow("middle", (_: number, ctx) => ctx.runChild(child, 0).catch(replaceIn("middle")));
+      await site.deploy({ flow: define((ctx) => ctx.task(outer, () => ctx.runChild(middle, 0))), middle, child });
+      await site.submit("r");
+      await expect(site.ports.settle(site.run("r").result())).rejects.toThrow("failed");
+      expect(publish).toHaveBeenCalledOnce();
+      await site.act(site.run("r").retry());
+      await expect(site.ports.settle(site.run("r").result())).rejects.toThrow("failed");
+      expect(publish).toHaveBeenCalledTimes(2);
+    },
+  );
 });
 
 test("only such a task costs another write", async () => {

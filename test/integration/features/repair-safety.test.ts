@@ -8,11 +8,11 @@ import { applyRepairs, createApp, previewRepairs } from "../../../adapters/app/m
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type NodeContext, type Saver, type WorkflowContext, workflow } from "../../../src/mod.ts";
-import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
 import { withMiddleware } from "../../../src/run/api/middleware.ts";
-import type { RepairRequest } from "../../../src/run/api/repair-runs.ts";
+import { describeRetryPreview } from "../../../src/run/api/repair/describe-retry-preview.ts";
+import type { RepairRequest } from "../../../src/run/api/repair/repair-runs.ts";
+import { summarizeRepairs } from "../../../src/run/api/repair/summarize-repairs.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import { summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
 import { errorGroupOf } from "../../../src/run/errors/error-group.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
@@ -121,6 +121,10 @@ describe.each(["memory", "sqlite", "encrypted sqlite"])("the runs of a key on %s
     index.isDown = false;
     await execute(app.runs, "edit", "3");
     expect(await applyRepairs(app.runs, plan)).toEqual([{ runId: "2", result: "outdated" }]);
+    for (const runId of ["1", "2"])
+      await expect(app.runs.retry(runId)).rejects.toEqual(
+        errorWith("FailedPrecondition", { reason: "retry-replaced" }),
+      );
     expect(index.written).toEqual(["3"]);
   });
 

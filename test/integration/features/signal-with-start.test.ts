@@ -4,6 +4,8 @@ import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
+import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/submission-conversion.ts";
 import { erase } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -15,12 +17,12 @@ interface Chat {
   readonly fails?: boolean;
 }
 
-async function deploy(region?: string) {
+async function deploy(region?: string, rules: object = {}) {
   const deployment = createDeployment(region);
   const { ports, start } = deployment;
   const handled: { text: string; runId: string; user: string | undefined }[] = [];
   const options = { name: "chat", key: ({ room }: Chat) => room, signals: { message: z.string() } };
-  const chat = workflow(options, async ({ takes, fails }: Chat, ctx) => {
+  const chat = workflow({ ...options, ...rules }, async ({ takes, fails }: Chat, ctx) => {
     for (let id = 0; id < takes; id++) {
       const text = await ctx.waitForSignal("message", { id });
       await ctx.task({ name: "handle", id }, () => void handled.push({ text, runId: ctx.runId, user: ctx.user }));
@@ -28,7 +30,10 @@ async function deploy(region?: string) {
     await ctx.task("close", () => sleep(ports.timers, 5_000, ctx.signal));
     if (fails) throw new Error("planned");
   });
-  const graphs = { chat, plain: workflow("plain", (_: 0) => {}) };
+  const relay = workflow("relay", (text: string, ctx) =>
+    ctx.submit(chat, { room: "r", takes: 1 }, { signal: ["message", text] }),
+  );
+  const graphs = { chat, relay, plain: workflow("plain", (_: 0) => {}) };
   const [a, b] = [await start(graphs), await start(graphs)];
   let turn = 0;
   const send = async (text: string, input: Partial<Chat> = {}, given = {}) => {
@@ -85,9 +90,11 @@ describe("a submission with a signal", () => {
   ])("lists the signal as unhandled if its run %s", async (how, input, count) => {
     const { send, ports, listRuns } = await deploy();
     const run = await send("1", input);
-    if (count > 1) await send("2");
+    const sendSecond = () => count > 1 && send("2", {}, { runId: "second" });
+    await sendSecond();
     if (how === "is cancelled") await ports.settle(run.cancel());
     await ports.advance(60_000);
+    await sendSecond();
     expect((await run.get()).unhandledSignals).toMatchObject([{ name: "message", count: 1 }]);
     expect(await listRuns()).toHaveLength(1);
   });
@@ -98,6 +105,68 @@ describe("a submission with a signal", () => {
     await expect(send("x", { takes: 3 }, { runId: "1", user: "bo" })).rejects.toEqual(errorWith("AlreadyExists"));
     await ports.advance(10_000);
     expect(texts()).toBe("12");
+  });
+
+  it("ignores a repeat after its signal has been taken or passed on, and that run has ended", async () => {
+    const { send, ports, texts, listRuns, openStore } = await deploy();
+    const sendAll = async () => {
+      const ids = [];
+      for (const text of "123") ids.push((await send(text, { takes: 2 }, { runId: text, user: "ada" })).id);
+      await send("4", {}, { runId: "4", user: "ada" });
+      await ports.advance(60_000);
+      return ids;
+    };
+    await sendAll();
+    expect(await sendAll()).toEqual(["1", "1", "1"]);
+    expect([texts(), (await listRuns()).length]).toEqual(["1234", 2]);
+    await ports.settle(erase(openStore(), { user: "ada" }, { ports }));
+    expect(await openStore().listDocuments({ prefix: "signalreceipt/", limit: 1 })).toEqual([]);
+  });
+
+  it("queues the run for a passed signal although its throttle lets no run wait", async () => {
+    const { send, ports, texts, warnings } = await deploy(undefined, {
+      throttle: { limit: 1, perMs: 30_000, maxWaiting: 0 },
+    });
+    for (const text of "12") await send(text);
+    await ports.advance(29_000);
+    expect(texts()).toBe("1");
+    await ports.advance(20_000);
+    expect([texts(), warnings]).toEqual(["12", []]);
+  });
+
+  it("is the same submission at every entrance", async () => {
+    const { a, ports, handled, texts } = await deploy();
+    const handler = a.handler({ access: "open" });
+    const fetch = (url: string | URL | Request, init?: RequestInit) => handler(new Request(url, init));
+    const remote = await connectGraph("chat", { url: "http://localhost", fetch });
+    const input = { room: "r", takes: 5 };
+    const request = (text: string | number) => ({ graph: "chat", input, signal: ["message", text] as const });
+    const post = async (text: string | number) => {
+      const init = { body: JSON.stringify(request(text)), headers: { "content-type": "application/json" } };
+      return (await (await fetch("http://localhost/runs", { method: "POST", ...init })).json()) as { runId: string };
+    };
+    const entrances = [
+      async (text: string) => (await a.runs.submit(request(text))).runId,
+      async (text: string) => (await a.runs.submit(submissionFromWire(submissionToWire(request(text))))).runId,
+      async (text: string) => (await remote.submit(input, { signal: ["message", text] })).id,
+      async (text: string) => await (await a.graphs.relay.submit(text)).result(),
+    ];
+    const ids = [(await ports.settle(post("h"))).runId];
+    for (const [index, send] of entrances.entries()) ids.push(await ports.settle(send(String(index))));
+    for (const send of entrances) await expect(ports.settle(send(1 as never))).rejects.toThrow("payload");
+    await ports.advance(60_000);
+    expect([texts(), ids]).toEqual(["h0123", Array(5).fill(handled[0]!.runId)]);
+  });
+
+  it("is refused where it cannot apply", async () => {
+    const { a, start } = await deploy();
+    const run = { graph: "chat", input: { room: "r" }, signal: ["message", "1"] as const };
+    const other = await start({ other: workflow("other", () => {}) });
+    for (const [app, changed] of [[other], [a, { graph: "plain" }], [a, { signal: "message" as never }]] as const)
+      await expect(app.runs.submit({ ...run, ...changed })).rejects.toEqual(invalidField("signal"));
+    await expect(a.runs.putSchedule({ scheduleId: "s", cron: "* * * * *", run })).rejects.toEqual(
+      invalidField("run.signal"),
+    );
   });
 
   it("leaves no successor of a cancelled key, even at the moment of a run's end", async () => {

@@ -75,8 +75,7 @@ describe("mapError", () => {
 });
 
 describe("a rate limit in a workflow", () => {
-  // The bucket keeps a fraction of its burst in reserve, so it holds two requests.
-  const limit = { name: "edits", requests: { perMinute: 1, burst: 3 }, maxWaitMs: 0 };
+  const limit = { name: "edits", requests: { perMinute: 1, burst: 2 }, maxWaitMs: 0 };
 
   it.each([
     ["sharedLimit", { sharedLimit: limit }],

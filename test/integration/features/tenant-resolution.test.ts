@@ -1,10 +1,12 @@
 /** A tenant is the same one whether a token, `tenant`, `context.tenant` or `contextOf` names it, at every entrance. */
+import { createConnectTransport } from "@connectrpc/connect-web";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ClusterConfig, runsFetch } from "../../../adapters/cluster/mod.ts";
 import { langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { baseUrl, connectAs, tenantServerOptions } from "../../support/tenant-clients.ts";
 
@@ -28,6 +30,7 @@ async function serve() {
   const runs = coordinator.runs as Required<typeof coordinator.runs>;
   return {
     runs,
+    ports: coordinator.ports,
     api: runsFetch(coordinator, tenantServerOptions),
     langgraph: langGraphFetch(coordinator, { graphs: [recall], ...tenantServerOptions }),
     async submit(tenant: string, threadId: string) {
@@ -156,6 +159,43 @@ describe.each(sources)("a tenant that its %s names", (source) => {
     expect(await graph.getState({ threadId: "a" })).toMatchObject({ values: { text: "undefined" } });
     await expect(graph.run("b").get()).rejects.toThrow(errorWith("NotFound"));
   });
+});
+
+test.each(["a coordinator", "a remote client"])("contextOf confines a tenant on a server with %s", async (kind) => {
+  const { api, submit, runs: operator, ports } = await serve();
+  await Promise.all([submit("acme", "a"), submit("globex", "b"), submit("", "none")]);
+  const run = { graph: "recall" };
+  for (const scheduleId of ["b", "none"])
+    await operator.putSchedule({
+      scheduleId,
+      cron: "0 0 1 1 *",
+      run: { ...run, context: { tenant: scheduleId === "b" ? "globex" : "" } },
+    });
+  const fetch = (url: string | URL | Request, init?: RequestInit) => api(new Request(url, init));
+  const remote = { runs: runClient(createConnectTransport({ baseUrl, fetch })), ports };
+  const server = kind === "a coordinator" ? api : runsFetch(remote, tenantServerOptions);
+  const { runs, send } = connectAs(server, "contextOf", "acme");
+  for (const id of ["b", "none"]) {
+    for (const route of ["GET /runs/*", "GET /runs/*/events", "GET /threads/*/state", "DELETE /schedules/*"])
+      expect((await send(route.replace("*", id))).status, `${route} ${id}`).toBe(404);
+    await expect(runs.signal({ threadId: id, name: "go" })).rejects.toThrow(errorWith("NotFound"));
+    for (const call of [
+      () => runs.submit({ ...run, threadId: id }),
+      () => runs.submit({ ...run, runId: id }),
+      () => runs.putSchedule({ scheduleId: id, cron: "0 0 1 1 *", run }),
+      () => runs.putSchedule({ scheduleId: "own", cron: "0 0 1 1 *", run: { ...run, threadId: id } }),
+    ])
+      await expect(call()).rejects.toThrow(errorWith("AlreadyExists"));
+  }
+  expect(await runs.schedules()).toEqual([]);
+  await runs.createThread({ threadId: "new" });
+  const { runId } = await runs.submit({ ...run, threadId: "new" });
+  await runs.wait(runId);
+  const { threadId: copy } = await runs.fork({ threadId: "new" });
+  for (const threadId of ["a", "new", copy]) expect(await runs.getState({ threadId })).toMatchObject({ threadId });
+  const graph = await connectGraph("recall", { url: baseUrl, fetch: connectAs(api, "contextOf", "acme").fetch });
+  await expect(graph.getState({ threadId: "none" })).rejects.toThrow(errorWith("NotFound"));
+  await expect(graph.invoke({}, { threadId: "none" })).rejects.toThrow(errorWith("AlreadyExists"));
 });
 
 test("an ID that both a token and a backend have used means the token's run", async () => {

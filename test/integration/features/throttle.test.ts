@@ -4,6 +4,7 @@ import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { type AgentmaticError, event, type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -226,6 +227,20 @@ describe("priority", () => {
     await ports.settle(a.runs.submit({ graph: "job", input: { id: "urgent", key: "high" } }));
     await ports.advance(4 * perMs);
     expect(Object.keys(starts)).toEqual(["first", "urgent", "overridden", "child"]);
+  });
+
+  it("is not bypassed by a server without the code, and neither is maxWaiting", async () => {
+    for (const options of [{ priority }, { throttle: { limit: 1, perMs, maxWaiting: 0 } }]) {
+      const { start, ports } = await deploy(options);
+      const server = await start({ other: workflow("unrelated", () => {}) });
+      const handler = server.handler({ access: "open" });
+      const fetch = (url: string | URL | Request, init?: RequestInit) => handler(new Request(url, init));
+      const remote = await connectGraph("job", { url: "http://localhost", fetch });
+      for (const submit of [() => server.runs.submit({ graph: "job", runId: "own" }), () => remote.submit({})])
+        await expect(ports.settle<unknown>(submit())).rejects.toEqual(
+          errorWith("InvalidArgument", { reason: "needs-code" }),
+        );
+    }
   });
 
   it("refuses an unknown level", async () => {

@@ -1,7 +1,7 @@
 /** A signal that a run cannot take any more is named wherever the run's end is reported. */
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { formatPresent } from "../../../bin/commands/cluster/format-run.ts";
+import { formatPresent } from "../../../bin/commands/cluster/format/format-run.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { runFromWire, runToWire } from "../../../src/server/rpc/runs/run-conversion.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";

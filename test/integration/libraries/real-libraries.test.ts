@@ -147,6 +147,32 @@ test.each(["sqlite", "postgres"])(
   },
 );
 
+test.each(["node-postgres", "postgres-js"])(
+  "a task returns Drizzle's writes on %s without a warning",
+  async (driver) => {
+    const { pgTable, integer } = clients.load("drizzle-orm/pg-core");
+    const notes = pgTable("notes", { id: integer() });
+    // Drizzle replaces the parsers of a postgres.js client, so it gets its own.
+    const postgres = clients.load("postgres");
+    const client = driver === "postgres-js" ? (postgres.default ?? postgres)(clients.databaseUrl) : clients.databaseUrl;
+    const db = clients.load(`drizzle-orm/${driver}`).drizzle(client);
+    onTestFinished(() => db.$client.end());
+    await db.execute("create table if not exists notes (id int)");
+    const flow = workflow("drizzle writes", async (_: number, ctx) => {
+      await ctx.task("insert", () => db.insert(notes).values({ id: 1 }));
+      await ctx.task("update", () => db.execute("update notes set id = 2 returning id"));
+      const deleted: Untyped = await ctx.task("delete", () => db.delete(notes));
+      return deleted.rowCount ?? deleted.count;
+    });
+    const { lines, logger } = virtualPorts();
+    const app = createReplica({ graphs: { flow }, store: "memory:", logger });
+    onTestFinished(() => app.close({ drainMs: 0 }));
+    await app.start();
+    expect(await app.graphs.flow.invoke(0, { threadId: "t" })).toBe(1);
+    expect(lines.filter(({ fields }) => fields?.reason === "result-class-lost")).toEqual([]);
+  },
+);
+
 test.each(["getObject", "axios", "fetch"] as const)(
   "the live result of %s stops the run, and reaches no catch",
   async (name) => {

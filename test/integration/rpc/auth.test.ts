@@ -16,7 +16,7 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
-import { tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
+import { createAccess, tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
@@ -341,3 +341,21 @@ it("reloads a changed token file, and logs and ignores an invalid one", () => {
   for (const _ of [1, 2]) expect(send("b")()).toMatchObject({ subject: "bob" });
   expect(lines).toMatchObject([{ level: "error", fields: { error: expect.stringContaining("reed") } }]);
 });
+
+it.each(["", "\n# app TOKEN read\n"])(
+  "refuses the token file %j at the start, but lets it revoke the last token",
+  (empty) => {
+    const folder = mkdtempSync(join(tmpdir(), "agentmatic-tokens-"));
+    cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
+    const file = join(folder, "tokens");
+    const { logger } = virtualPorts();
+    writeFileSync(file, empty);
+    expect(() => tokenFileAccess(file, logger)).toThrow(`${file} has no token`);
+    const jwt = { keys: { keys: [] }, issuer: "idp", audience: "runs" };
+    expect(createAccess({ tokens: file, jwt, logger })).toBeTypeOf("function");
+    writeFileSync(file, `a ${token("a")} read`);
+    const access = tokenFileAccess(file, logger);
+    writeFileSync(file, empty);
+    expect(() => access(new Headers({ authorization: `Bearer ${token("a")}` }))).toThrow("Unknown bearer token");
+  },
+);

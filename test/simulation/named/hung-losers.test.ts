@@ -6,7 +6,19 @@ import { type VirtualPorts, virtualPorts } from "../../../src/testing/mod.ts";
 import { isLong, replayable, scaled } from "../../support/seed.ts";
 import { hourMs, Site } from "../../support/site.ts";
 
-const types = ["race", "race", "race", "task", "signal", "signal", "sleep", "delay", "map"] as const;
+const types = [
+  "race",
+  "race",
+  "race",
+  "task",
+  "signal",
+  "signal",
+  "sleep",
+  "delay",
+  "map",
+  "question",
+  "hedge",
+] as const;
 /** Only a `quick` task wins. A `soft` loser is awaited at the end. */
 const rivals = ["quick", "slow", "soft", "hung", "hung"] as const;
 const latenciesMs = { quick: 10, slow: 40_000, soft: 40_000, hung: Number.POSITIVE_INFINITY };
@@ -24,6 +36,7 @@ interface Calls {
   task<T>(name: string, run: () => Promise<T>): Promise<T>;
   sleep(ms: number, options: { id: string }): Promise<unknown>;
   waitForSignal(name: string): Promise<unknown>;
+  interrupt(question: string): unknown;
 }
 
 test(
@@ -41,6 +54,7 @@ test(
           task: (_name, run) => run(),
           sleep: (ms) => sleep(ports.timers, ms),
           waitForSignal: async (name) => name,
+          interrupt: (question) => question,
         };
         const expected = await ports.settle(interpret(program, plain, ports), { limitMs: hourMs });
         expect(await runDurably(program, random), JSON.stringify(program)).toEqual(expected);
@@ -56,6 +70,7 @@ async function interpret(program: readonly Step[], ctx: Calls, { timers }: Virtu
   for (const { type, id, rival, isInFunction, hasPlainTimer } of program) {
     if (type === "task") seen.push(await work(id, 10, seen.join()));
     else if (type === "signal") seen.push(await ctx.waitForSignal(id));
+    else if (type === "question") seen.push(ctx.interrupt(id));
     else if (type === "sleep") await ctx.sleep(5_000, { id });
     else if (type === "delay") await sleep(timers, 45_000);
     else if (type === "map") seen.push(await Promise.all([30, 10].map(async (ms) => await work(id, ms, ms))));
@@ -63,13 +78,24 @@ async function interpret(program: readonly Step[], ctx: Calls, { timers }: Virtu
       const ask = () => work(id, latenciesMs[rival], id);
       const inFunction = async () => `${await work(`${id} first`, 10, "loaded")} ${await ask()}`;
       const asking = isInFunction ? inFunction() : ask();
-      const timeout = hasPlainTimer ? sleep(timers, timeoutMs) : ctx.sleep(timeoutMs, { id });
+      const hedge = async () => await work(`${id} hedge`, timeoutMs, id);
+      const timeout =
+        type === "hedge" ? hedge() : hasPlainTimer ? sleep(timers, timeoutMs) : ctx.sleep(timeoutMs, { id });
       const winner = await Promise.race([asking, timeout.then(() => "timed out")]);
       if (rival === "soft") late.push(asking);
       seen.push(winner);
     }
   }
   return [...seen, ...(await Promise.all(late))];
+}
+
+async function answerWhenAsked(site: Site, question: string): Promise<void> {
+  for (let waitedMs = 0; waitedMs < hourMs; waitedMs += 5_000) {
+    const open = (await site.get("r")).interrupts.find(({ value }) => value === question);
+    if (open) return await site.act(site.run("r").answer(open.id, question));
+    await site.ports.advance(5_000);
+  }
+  throw new Error(`The question ${question} was not asked`);
 }
 
 async function runDurably(program: readonly Step[], random: () => number): Promise<unknown> {
@@ -81,6 +107,7 @@ async function runDurably(program: readonly Step[], random: () => number): Promi
   for (const { type, id } of program) {
     await site.ports.advance(random() * 20_000);
     if (type === "signal") await site.signal("r", id, id);
+    if (type === "question") await answerWhenAsked(site, id);
     if (random() < 0.7 || ++deployCount > 2) continue;
     await site.ports.settle(site.app.close({ drainMs: 0 }));
     await site.deploy({ flow });

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { formatFrame } from "../../../bin/commands/cluster/format-run.ts";
+import { formatFrame } from "../../../bin/commands/cluster/format/format-run.ts";
 import type { JoinFrame } from "../../../src/run/api/runs-api.ts";
 
 function formatEnd(values: readonly unknown[], isTerminal: boolean): string {

@@ -26,6 +26,22 @@ test("says where a file is broken, or that it is empty", () => {
   expect(() => parseJson("--input", "yes")).toThrow(`'"yes"'`);
 });
 
+test.each([
+  ["a trailing comma", '{\n  "a": [1,\n  ]\n}', "line 3, column 3"],
+  ["a missing comma", '{\r\n  "a": -1.5e3\r\n  "b": 2\r\n}', "line 3, column 3"],
+  ["a bare word", '{\n  "a": {}, "key": secret\n}', "line 2, column 19"],
+  ["single quotes", "{\n  \"a\": 'secret'\n}", "line 2, column 8"],
+  ["a comment", '{\n  "é\\"\\u00e9": [true, null, []],\n  // secret\n}', "line 3, column 3"],
+  ["a Windows path", '{\n  "a": "C:\\secret"\n}', "line 2, column 8"],
+  ["an open string", '{\n  "a": "secret,\n  "b": 2\n}', "line 2, column 8"],
+  ["a missing brace", '{\n  "a": 1\n', "line 3, column 1"],
+  ["a second value", "{}\n{}", "line 2, column 1"],
+])("names the line of %s in an input and in langgraph.json, and quotes neither", (_, text, position) => {
+  const message = new RegExp(`^(?!.*secret).* JSON at ${position}$`);
+  expect(() => parseFile(text)).toThrow(message);
+  expect(() => readProjectConfig(join(createProject({ "langgraph.json": text }), "langgraph.json"))).toThrow(message);
+});
+
 test("a variable that is null in langgraph.json is not set", () => {
   const env = { UNSET: null, PORT: 80, DEBUG: false, OPTIONS: { a: 1 } };
   const folder = createProject({ "langgraph.json": JSON.stringify({ graphs: { g: "./g.ts:g" }, env }) });

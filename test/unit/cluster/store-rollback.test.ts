@@ -5,9 +5,11 @@ import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { entrypoint, MemorySaver, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
+import { anyone } from "../../../src/run/run-record.ts";
 import { readCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { wakeRun } from "../../../src/storage/waits/wake-run.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { documentsTag, snapshotShard, snapshotStore } from "../../simulation/cluster/store-failovers.ts";
@@ -16,6 +18,8 @@ import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 /** A slow child outlasts the time for which its parent waits without pausing. */
 const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(text === "slow" ? 20_000 : 5_000).then(() => text));
+const delayed = workflow({ name: "delayed", key: () => "k" }, () => 0);
+const caller = workflow("caller", (_: 0, ctx) => ctx.submit(delayed, 0, { delayMs: 5_000 }));
 const job = entrypoint("job", async (kind: string, ctx) => {
   if (kind === "sleep") await ctx.sleep(5_000);
   if (kind === "signal") await ctx.waitForSignal("go");
@@ -30,7 +34,7 @@ async function setup() {
   const cluster = new TestCluster(steps);
   const { world } = cluster;
   world.checker.onStoreCall = () => {};
-  await cluster.addWorker("w0", { graphs: [steps, job.plan, echo.plan] });
+  await cluster.addWorker("w0", { graphs: [steps, job.plan, echo.plan, caller.plan, delayed.plan] });
   const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["127.0.0.1"], fetch: async () => new Response() };
   const serve = (change: (saver: Saver) => Partial<Saver> = () => ({})) => {
     const { open } = world;
@@ -190,6 +194,54 @@ test("a scheduled run is submitted again if it is lost just before its schedule 
   expect([succeeded().length, store.documents.has("schedule/once")]).toEqual([1, false]);
 });
 
+test("a workflow that is lost just before its submission is admitted takes that run when it is submitted again", async () => {
+  const { cluster, store, serve, succeeded } = await setup();
+  let rollBack: (() => void) | undefined;
+  const { runs } = serve((saver) => ({
+    admit(request) {
+      if (request.spec.runId === "caller") rollBack ??= snapshotStore(store);
+      else {
+        rollBack!();
+        rollBack = () => {};
+      }
+      return saver.admit(request);
+    },
+  }));
+  const submit = () => cluster.settle(runs.submit({ graph: "caller", runId: "caller", input: 0 as never }));
+  await submit();
+  await cluster.advance(1_000);
+  expect(store.runs.has("caller")).toBe(false);
+
+  await submit();
+  await cluster.advance(30_000);
+
+  expect(succeeded()).toHaveLength(2);
+  expect(store.runs.size).toBe(2);
+});
+
+test("a workflow's submission is admitted again if it is lost just before it moves into its line", async () => {
+  const { cluster, store, serve, succeeded } = await setup();
+  let rollBack: (() => void) | undefined;
+  const { runs } = serve((saver) => ({
+    admit(request) {
+      if (request.spec.submittedBy) rollBack ??= snapshotStore(store);
+      return saver.admit(request);
+    },
+    updateRun(runId, update) {
+      if (runId !== "caller" && rollBack) {
+        rollBack();
+        rollBack = () => {};
+      }
+      return saver.updateRun(runId, update);
+    },
+  }));
+
+  await cluster.settle(runs.submit({ graph: "caller", runId: "caller", input: 0 as never }));
+  await cluster.advance(30_000);
+
+  expect(succeeded()).toHaveLength(2);
+});
+
 test("a webhook that is lost just before its run's admission is stored again", async () => {
   const { cluster, store, serve, loseDocuments } = await setup();
   const { runs } = serve((saver) => ({
@@ -231,6 +283,26 @@ async function deployFirstVersion() {
   const { proc } = await cluster.addWorker("w0");
   return { cluster, first, second, proc, rollBack };
 }
+
+test("an answer does not undo a cancellation that has woken its run just before it is stored", async () => {
+  const { cluster, serve } = await setup();
+  const { runs } = serve((saver) => ({
+    waits: overrideMethods<Saver["waits"]>(saver.waits, {
+      async send(message) {
+        const run = (await saver.getRun("asking"))!;
+        await wakeRun(saver, run, { coordinator: anyone, atMs: 0, from: { ...run.state, cancelRequested: true } });
+        return await saver.waits.send(message);
+      },
+    }),
+  }));
+  await cluster.settle(runs.submit({ graph: "job", runId: "asking", input: "question" as never }));
+  await cluster.advance(500);
+
+  await cluster.settle(runs.resume({ threadId: "asking", answer: true }).catch(() => undefined));
+  await cluster.advance(30_000);
+
+  expect(cluster.runState("asking").status).toBe("cancelled");
+});
 
 test("a run moves to the next version although the registration of its own was lost", async () => {
   const { cluster, second, proc, rollBack } = await deployFirstVersion();

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { removeQuotedValues } from "../../../src/util/remove-quoted-values.ts";
+import { removeQuotedValues } from "../../../src/util/secrets/remove-quoted-values.ts";
 
 const prisma = "\nInvalid `prisma.user.create()` invocation";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { Semaphore } from "../../../src/util/semaphore.ts";
+import { Semaphore } from "../../../src/util/concurrency/semaphore.ts";
 
 function occupied() {
   const semaphore = new Semaphore({ permits: 1, maxWaiting: 2, resource: "a connection" });

@@ -1,4 +1,10 @@
-/** Turns a model's text chunks into packed events, so that a message's IDs and metadata are serialized only once. */
+/**
+ * Avoids serializing a message's IDs and metadata again for each token that a model streams.
+ *
+ * The packer fingerprints each chunk with its text removed. When two consecutive chunks match, it serializes the chunk with the texts ""
+ * and "x". The first payload is the template, and the first byte that differs is where the text belongs. Each matching chunk then becomes
+ * that template plus its own text, which `unpackTokens` splices together for the reader.
+ */
 import { findTokenOffset, maxTokenLength, packToken } from "../../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
@@ -18,11 +24,11 @@ interface Template {
   readonly offset: number | undefined;
 }
 
-/** Concatenating chunks adds these fields up, so chunks that have them must not be merged as text. */
+/** A reader may merge packed tokens into one chunk. LangChain's `concat` would add up these fields, so a chunk with any is not packed. */
 const additiveFields = ["tool_calls", "tool_call_chunks", "invalid_tool_calls", "additional_kwargs", "usage_metadata"];
 
 export class MessageChunkPacker {
-  /** The previous chunk without its text. */
+  /** The fingerprint of the previous chunk without its text, and its template once a second chunk has matched. */
   #last: { readonly fingerprint: Fingerprint; template?: Template } | undefined;
 
   /** Returns a packed event if a `messages` chunk differs from the previous one only in its text, or else an ordinary one. */

@@ -3,8 +3,8 @@ import type { ReactNode } from "react";
 import { client, hasCode } from "../../api/client.ts";
 import { type Item, type ItemScope, toMs } from "../../api/messages.ts";
 import { sendOnce } from "../../api/send-once.ts";
-import { ActionDialog } from "../../components/action-dialog.tsx";
 import { ResidencyField, toRunOptions } from "../../components/context-fields.tsx";
+import { ActionDialog } from "../../components/dialogs/action-dialog.tsx";
 import { type Fields, JsonField, parseJsonObject, TextField } from "../../components/form.tsx";
 
 export interface MemoryLocation {

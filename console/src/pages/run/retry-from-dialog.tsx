@@ -3,10 +3,10 @@ import type { RetryFrom } from "../../../../src/run/api/retry-api.ts";
 import { client } from "../../api/client.ts";
 import { canRetry, type Run } from "../../api/messages.ts";
 import { sendOnce } from "../../api/send-once.ts";
-import { ActionDialog } from "../../components/action-dialog.tsx";
+import { ActionDialog } from "../../components/dialogs/action-dialog.tsx";
+import { PreviewLines, SiblingChoice, useRetryPreview } from "../../components/dialogs/retry-preview.tsx";
 import type { Fields } from "../../components/form.tsx";
 import { QueryView } from "../../components/query-view.tsx";
-import { PreviewLines, SiblingChoice, useRetryPreview } from "../../components/retry-preview.tsx";
 
 /** Renders nothing unless the run can be retried. */
 export function RetryFromDialog({ run, from, tone }: { run: Run; from: RetryFrom; tone?: "primary" }): ReactNode {

@@ -4,12 +4,12 @@ import { type ReactNode, useMemo } from "react";
 import type { Run } from "../../api/messages.ts";
 import { useGraphs } from "../../api/queries.ts";
 import { QueryView } from "../../components/query-view.tsx";
-import { GraphHistory } from "./graph-history.tsx";
+import { GraphHistory } from "./graph/graph-history.tsx";
 import { RunLog } from "./run-log.tsx";
 import { LogLinesContext, useRunLog } from "./use-run-log.ts";
 import { toParts, useTimeline } from "./use-timeline.ts";
-import { useWorkflowEntries } from "./use-workflow-entries.ts";
-import { WorkflowHistory } from "./workflow-history.tsx";
+import { useWorkflowEntries } from "./workflow/use-workflow-entries.ts";
+import { WorkflowHistory } from "./workflow/workflow-history.tsx";
 
 export function RunHistory({ run, nowMs }: { run: Run; nowMs: number }): ReactNode {
   const graph = useGraphs().data?.findLast(({ name }) => name === run.graph?.name);

@@ -1,11 +1,11 @@
 import type { ReactNode } from "react";
 import { isUnfinished, RunStatus } from "../../api/messages.ts";
 import { useGraphs, useRun } from "../../api/queries.ts";
+import { SignalDialog } from "../../components/dialogs/signal-dialog.tsx";
 import { RunBadge } from "../../components/labels.tsx";
 import { Page } from "../../components/page.tsx";
 import { QueryView } from "../../components/query-view.tsx";
 import { RunActions } from "../../components/run-actions.tsx";
-import { SignalDialog } from "../../components/signal-dialog.tsx";
 import { RunHistory } from "./run-history.tsx";
 import { RunOutcome } from "./run-outcome.tsx";
 

@@ -1,4 +1,9 @@
-/** Wakes the paused runs that are due, and starts the attempts that a wake-up has queued (P37). */
+/**
+ * Wakes the paused runs that are due, and starts the attempts that a wake-up has queued (P37).
+ *
+ * Normally the store's `wake` moves a run from paused to queued, this class tracks it, and the placer sends it to a worker, which claims
+ * it. If the only worker is in this process, `wakePage` reserves some of its slots first, and the same write also claims the runs for it.
+ */
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
@@ -121,7 +126,7 @@ export class WokenRuns {
     const { scope, reconciler } = this.#options;
     // Another app with a graph of the same name and version may have just begun to use the store.
     if (scope.app?.isReserved(record.spec) || this.#options.isClosed()) void reconciler.release(record, true);
-    // A tracked run has the record from before its claim.
+    // The coordinator expects a run that it has yet to dispatch to be queued, so it tracks the record as it was before the claim.
     else this.#trackNextAttempt({ ...record, state: { ...record.state, status: "queued" } }, place);
   }
 

@@ -15,7 +15,7 @@ import {
   type StartableRuns,
 } from "../../../run/store/queue-depth-reports.ts";
 import type { RunStore } from "../../../run/store/run-store-interface.ts";
-import { Poller } from "../../../util/poller.ts";
+import { Poller } from "../../../util/concurrency/poller.ts";
 
 export interface QueueDepthReporterOptions {
   readonly saver: Pick<DocumentStore, "getDocument" | "putDocument" | "deleteDocument" | "listDocuments"> &

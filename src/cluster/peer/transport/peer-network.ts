@@ -1,7 +1,7 @@
 /** Manages a member's connections: one outbound and one inbound stream for every other member. */
 import { type AgentmaticError, invalid } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { raceAbort } from "../../../util/race-abort.ts";
+import { raceAbort } from "../../../util/concurrency/race-abort.ts";
 import type { MemberId, Message } from "../../raft/types.ts";
 import type { PeerLoad } from "../admin-api-types.ts";
 import type { FailureDetector } from "../membership/failure-detector.ts";

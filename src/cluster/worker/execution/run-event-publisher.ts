@@ -14,6 +14,8 @@ export interface RunSubscriber {
 }
 
 export class RunEventPublisher {
+  /** Whether the attempt has written or awaited a child log. */
+  hasChildLog = false;
   /** True while the run waits for its children without a slot. */
   isWaiting = false;
   readonly #subscribers: Map<RunSubscriber, ReadonlySet<EventKind>> = new Map();
@@ -52,6 +54,7 @@ export class RunEventPublisher {
   }
 
   childLogChanged(attempt: number, parentRunId: string): void {
+    this.hasChildLog = true;
     for (const subscriber of this.#subscribers.keys()) subscriber.childLogChanged?.(attempt, parentRunId);
   }
 

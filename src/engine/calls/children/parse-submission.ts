@@ -9,14 +9,15 @@ import { checkObject, checkOneOf } from "../../../run/request/field-validators.t
 import { parseStartTime } from "../../../run/request/start-time.ts";
 import { ambientRun } from "../../../run/residency/ambient-run.ts";
 import { inheritOwner } from "../../../run/residency/inherit-owner.ts";
-import { type KeyRoute, keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
+import { keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
-import type { Submission, WorkflowSelection } from "../../../storage/waits/children/child-log-entries.ts";
+import type { Submission } from "../../../storage/waits/children/child-log-entries.ts";
 import { omitIdentity } from "../../../storage/waits/resumes/inherit-context.ts";
+import { copyData } from "../../../util/copy-data.ts";
 import { START } from "../../graph/execution-plan.ts";
 import type { NestedSubmitOptions } from "../../graph/nodes/child-runs.ts";
 import { parseWithSchema } from "../../graph/standard-schema.ts";
-import type { RunScope } from "../../scope/run-scope.ts";
+import type { CancellationRequest, RunScope } from "../../scope/run-scope.ts";
 import { type ChildCall, parseChildCall } from "./child-call-arguments.ts";
 
 const optionNames: OptionNames<NestedSubmitOptions> = {
@@ -29,6 +30,7 @@ const optionNames: OptionNames<NestedSubmitOptions> = {
   startAt: true,
   delayMs: true,
   whenBusy: true,
+  signal: true,
 };
 
 /** Throws `InvalidArgument` or `StateNotSerializable`. */
@@ -39,7 +41,19 @@ export async function parseSubmission(
   checkObject("options", options);
   checkNames("", options as NestedSubmitOptions, optionNames);
   if (typeof graph === "string") throw invalid("graph", "must be the workflow itself, not its name");
-  const { id, runId: ownId, context, user, tenant, metadata, whenBusy, ...times } = options as NestedSubmitOptions;
+  const {
+    id,
+    runId: ownId,
+    context,
+    user,
+    tenant,
+    metadata,
+    whenBusy,
+    signal: given,
+    ...times
+  } = options as NestedSubmitOptions;
+  // The caller may change the payload before it is stored.
+  const signal = copyData(given);
   const childOptions = { detached: true, ...(id !== undefined && { id }), ...(metadata && { metadata }) };
   const call = parseChildCall(scope, graph, input, childOptions);
   const { key, channels } = call.plan!;
@@ -52,9 +66,8 @@ export async function parseSubmission(
   const owner = inheritOwner(user === null ? ownerOf({ tenant: tenantOf(caller) }) : caller, stated);
   const schema = channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, input, "input");
-  const { delayMs = times.delayMs, ...route }: Partial<KeyRoute> = key
-    ? await routeByKey(key, input, owner, { ...times, whenBusy, runId: scope.runId })
-    : {};
+  const keyed = { ...times, whenBusy, signal, runId: scope.runId };
+  const { delayMs = times.delayMs, ...route } = await routeByKey(key, input, owner, keyed);
   const zone = zoneOf(scope.threadId);
   const runId =
     ownId === undefined
@@ -64,6 +77,7 @@ export async function parseSubmission(
     owner,
     ...(runId && { runId }),
     ...route,
+    ...(signal && { signal }),
     start: parseStartTime({ ...times, delayMs }),
   };
   return {
@@ -75,7 +89,15 @@ export async function parseSubmission(
 }
 
 /** An event's cancellation travels like a submission, because only a supervisor's coordinator can cancel runs. */
-export function toCancellationCall(cancellation: WorkflowSelection): ChildCall {
+export async function toCancellationCall(
+  scope: RunScope,
+  { starts, ...selection }: CancellationRequest,
+): Promise<ChildCall> {
+  const idScope = { owner: ownerOf(scope), zone: zoneOf(scope.threadId), preview: scope.originPreview };
+  // The submission reports the error of a `runId` function.
+  const declaredRunId =
+    starts && (await deriveDeclaredRunId(starts.plan, starts.input, idScope).catch(() => undefined));
+  const cancellation = { ...selection, declaredRunId };
   const extras = stringifyTagged({ cancellation }, "options");
   const call = { graph: cancellation.graph, plan: undefined, input: "null", extras, followUp: undefined };
   return { ...call, isSubmission: true, isCancellation: true, options: { detached: true } };

@@ -4,7 +4,7 @@ import type { RetryFrom } from "../../../run/api/retry-api.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { createCallSelector } from "../../../storage/checkpoint/format/discarded-calls.ts";
 import { readProperty } from "../../../util/read-property.ts";
-import { finalFailureHint } from "../../replay/retryable-failures.ts";
+import { finalFailureHint } from "../../replay/failures/retryable-failures.ts";
 import { listMatchingCalls, pathOfCall } from "./find-retry-start.ts";
 import type { StepCall } from "./list-step-calls.ts";
 import { overlaps } from "./plan-retry.ts";

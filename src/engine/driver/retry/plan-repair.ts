@@ -1,6 +1,6 @@
 /** Decides how a failed run is retried or restarted without an operator's choice of a task. The caller must have checked residency. */
 
-import { describeUnknownOutcomes } from "../../../run/api/describe-retry-preview.ts";
+import { describeUnknownOutcomes } from "../../../run/api/repair/describe-retry-preview.ts";
 import type { RepairOptions, RepairPreview } from "../../../run/api/repair-api.ts";
 import type { DiscardedCall } from "../../../run/api/retry-api.ts";
 import { refuseAfterCleanup, refuseRetry } from "../../../run/errors/retry-refusals.ts";

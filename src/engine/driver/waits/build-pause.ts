@@ -1,4 +1,7 @@
-/** Decides what ends a pause, and whether the paused run keeps its thread (P36). */
+/**
+ * Summarizes a run's open waits as the `Pause` in its record, so that the store can wake the run without reading its checkpoint (P36). The
+ * pause has the earliest due time, the topics of the messages that make it due, and whether the run keeps its thread meanwhile.
+ */
 
 import type { Ports } from "../../../ports.ts";
 import { claimableName, scopeOf } from "../../../run/lifecycle/pause-transitions.ts";

@@ -90,7 +90,7 @@ export class SharedLimit {
     this.#documents = documents;
     this.#ports = ports;
     const buckets = new Map<Kind, TokenBucketEstimate>();
-    if (policy.requests) buckets.set("requests", new TokenBucketEstimate(policy.requests));
+    if (policy.requests) buckets.set("requests", new TokenBucketEstimate(policy.requests, policy.maxWaitMs === 0));
     if (policy.tokens) buckets.set("tokens", new TokenBucketEstimate(policy.tokens));
     this.#buckets = buckets;
     this.#expiryMs = Math.min(...[...buckets.values()].map(({ expiryMs }) => expiryMs));
@@ -233,7 +233,9 @@ export class SharedLimit {
   /** Sizes the batch for the current waiters, or doubles the previous batch if it ran out before expiring. */
   #nextBatchSize(nowMs: number): number {
     const waiting = this.#waiters.size;
-    const busy = nowMs < this.#permitsExpireMs && this.#permits === 0;
+    // At a low rate, a spare permit that expires unused would make a later call fail, unless that call can wait.
+    const maySpare = this.#policy.maxWaitMs !== 0 || (this.#buckets.get("requests")?.refillMs ?? 0) < this.#expiryMs;
+    const busy = maySpare && nowMs < this.#permitsExpireMs && this.#permits === 0;
     let calls = busy ? Math.max(waiting, this.#batchSize * 2) : waiting;
     for (const [kind, bucket] of this.#buckets) {
       const available = Math.floor((bucket.at(nowMs) - this.#charge(kind, 0)) / this.#costOf(kind));

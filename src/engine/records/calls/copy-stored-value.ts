@@ -7,6 +7,7 @@ export function copyStoredValue(value: unknown): unknown {
 }
 
 function copyObject(value: object): unknown {
+  if (Array.isArray(value)) return copyArray(value);
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype) {
     // Spreading first makes every key an own property, so that assigning to `__proto__` is safe.
@@ -17,7 +18,15 @@ function copyObject(value: object): unknown {
     }
     return copy;
   }
-  if (prototype === Array.prototype) return (value as unknown[]).map(copyStoredValue);
   if (prototype === Date.prototype) return new Date((value as Date).getTime());
   return decodeValue(encodeValue(value));
+}
+
+function copyArray(array: readonly unknown[]): unknown[] {
+  const copy = [...array];
+  for (let index = 0; index < copy.length; index++) {
+    const item = copy[index];
+    if (typeof item === "object" && item !== null) copy[index] = copyObject(item);
+  }
+  return copy;
 }

@@ -7,9 +7,9 @@
  */
 import type { Race, RaceObserver } from "../../../run/globals/body/patch-race.ts";
 import { joinTick } from "../../scope/ticks.ts";
-import type { Call, EnclosingRace } from "../call.ts";
-import type { FunctionEnding } from "../function-ending.ts";
-import { ObservedPromise } from "../identity/observed-promise.ts";
+import type { Call, EnclosingRace, RaceBranch } from "../call.ts";
+import type { FunctionEnding } from "../ending/function-ending.ts";
+import { ObservedPromise, onceAwaited } from "../identity/observed-promise.ts";
 import { SynchronousPass } from "../identity/synchronous-pass.ts";
 import type { KernelState } from "../kernel-state.ts";
 import { RaceWinners } from "./race-winners.ts";
@@ -31,7 +31,7 @@ export class ObservedRaces implements RaceObserver {
   #together: Call[] = [];
   #hasRacedSinceCall = false;
   /** The races that the call with the latest outcome belongs to. */
-  #inherited: readonly EnclosingRace[] | undefined;
+  #inherited: readonly RaceBranch[] | undefined;
   #isAfterWait = false;
   readonly #undecided: Map<EnclosingRace, UndecidedRace> = new Map();
 
@@ -45,27 +45,34 @@ export class ObservedRaces implements RaceObserver {
     this.#hasRacedSinceCall = false;
     this.#pass.open();
     this.#together.push(call);
-    if (this.#inherited?.length && this.#kernel.attempt.isInTick) call.races = this.#inherited;
+    if (!this.#inherited?.length || !this.#kernel.attempt.isInTick) return;
+    call.races = this.#inherited;
+    for (const { race } of call.races) if (race.state === "open") race.slots.push(call.slot);
   }
 
   onOutcome({ races, request, child }: Call): void {
-    this.#inherited = races?.filter(({ state, pendingCount }) => state !== "won" && pendingCount > 0);
+    this.#inherited = races?.filter(({ race }) => race.pending.size > 0);
     this.#isAfterWait = request.kind === "wait" && !child;
   }
 
   onRace(given: readonly unknown[], race: Race): Promise<unknown> {
     const direct = given.filter((member) => member instanceof ObservedPromise);
     const slots = new Set(direct.map(({ slot }) => slot));
-    const hidden = this.#pass.isOpen ? this.#together.filter(({ slot }) => !slots.has(slot)) : [];
+    const together = this.#pass.isOpen ? this.#together : [];
+    const hidden = together.filter(({ slot }) => !slots.has(slot));
     if (direct.length === given.length || direct.length + hidden.length === 0 || this.#ending.isClosed)
       return race(given);
     this.#hasRacedSinceCall = true;
     // A lazy thenable must be started only once.
     const members = given.map((member) => (member instanceof ObservedPromise ? member : Promise.resolve(member)));
-    const enclosing: EnclosingRace = { state: "open", pendingCount: members.length - direct.length };
-    for (const call of hidden) call.races = [...(call.races ?? []), enclosing];
+    const pending = new Set(members.flatMap((member, index) => (member instanceof ObservedPromise ? [] : index)));
+    const enclosing: EnclosingRace = { state: "open", pending, slots: [...slots, ...hidden.map(({ slot }) => slot)] };
+    const positions = new Map(together.map(({ slot }, position) => [slot, position]));
+    for (const call of hidden)
+      call.races = [...(call.races ?? []), { race: enclosing, position: positions.get(call.slot)! }];
     const name = members.map((member) => (member instanceof ObservedPromise ? member.slot : ""));
-    return this.#follow(members, direct.length > 0 ? name : [...name, hidden.at(-1)!.slot], enclosing, race);
+    if (direct.length === 0) name.push(hidden.at(-1)!.slot);
+    return this.#follow(members, name, enclosing, hidden, positions, race);
   }
 
   /** Leaves each race that has a dropped call pending for good. A plain timer would otherwise win it, and continue the dropped function. */
@@ -74,7 +81,7 @@ export class ObservedRaces implements RaceObserver {
     if (this.#undecided.size === 0) return;
     const dropped = [...paused.keys(), ...waitingForChild].filter(({ isDropped }) => isDropped);
     for (const [enclosing, { slots, resolve }] of this.#undecided)
-      if (dropped.some(({ slot, races }) => slots.includes(slot) || races?.includes(enclosing)))
+      if (dropped.some(({ slot, races }) => slots.includes(slot) || races?.some(({ race }) => race === enclosing)))
         resolve?.(new Promise(() => {}));
   }
 
@@ -82,19 +89,29 @@ export class ObservedRaces implements RaceObserver {
     members: readonly Promise<unknown>[],
     name: readonly string[],
     enclosing: EnclosingRace,
+    hidden: readonly Call[],
+    positions: ReadonlyMap<string, number>,
     race: Race,
   ): Promise<unknown> {
     const { attempt, names } = this.#kernel;
     if (names.order) this.winners ??= new RaceWinners(this.#kernel, this.#ending);
-    const record = this.winners?.open(name);
+    const record = this.winners?.open(name, enclosing.slots);
     const startTick = joinTick();
     const onSettled = (index: number, hasFailed: boolean) => {
-      if (!(members[index] instanceof ObservedPromise)) enclosing.pendingCount--;
+      const branch = this.#inherited?.find((each) => each.race === enclosing);
+      // The code that continues after a member is no longer part of the race.
+      this.#inherited = this.#inherited?.filter((each) => each !== branch);
+      enclosing.pending.delete(index);
       if (enclosing.state !== "open" || index !== (record?.winner ?? index) || this.#ending.isClosed) return;
       const isPlain = !attempt.isInTick || joinTick() === startTick;
       enclosing.state = isPlain || this.#isAfterWait ? "timed out" : "won";
+      // A winner that has no position started before the others.
+      enclosing.winner = { index, position: positions.get(name[index]!) ?? branch?.position ?? -1 };
       this.#undecided.delete(enclosing);
-      this.#inherited = this.#inherited?.filter((each) => each !== enclosing);
+      // No member waits for a call that no code has awaited yet. It is other work, and so is the code that awaits it later.
+      for (const call of enclosing.state === "won" ? hidden : [])
+        if (!call.isAwaited) call.races = call.races!.filter((each) => each.race !== enclosing);
+      for (const loser of enclosing.pending) onceAwaited(members[loser]!, () => (enclosing.isLoserAwaited = true));
       for (const markDecided of markers) markDecided(members[index]!);
       // A retry forgets a call's failure, and must then be free to get another winner.
       if (isPlain || !hasFailed) record?.onDecided(index, isPlain);

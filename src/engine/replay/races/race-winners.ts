@@ -1,28 +1,20 @@
 /**
  * Stores the winners of a workflow's observed races, because a plain timer takes its time again in a replay and a task does not.
  *
- * A winner is stored just before the function's next call. If the function fails first, nothing has acted on that winner, and so a retry
- * may get another.
+ * A winner is stored just before the function's next call, or before the outcome of a loser, which would win the replay after a crash. If
+ * the function fails first, nothing has acted on that winner, and so a retry may get another.
  */
 import { patchRecordName } from "../../../storage/checkpoint/format/patch-records.ts";
 import { outsideBody } from "../../graph/nodes/body-context.ts";
 import { formatSlot, hashName } from "../../records/calls/slot.ts";
+import type { StoredWinner } from "../../records/calls/stored-winner.ts";
 import type { Call } from "../call.ts";
-import type { FunctionEnding } from "../function-ending.ts";
+import type { FunctionEnding } from "../ending/function-ending.ts";
 import { patchOrRollBack, refusal } from "../identity/problems.ts";
 import type { KernelState } from "../kernel-state.ts";
 
 /** How much longer than the first time a replay waits for a plain winner. */
 const marginMs = 10_000;
-
-interface StoredWinner {
-  /** The index of the member. */
-  readonly winner: number;
-  /** The slot of the last outcome before the win. A retry that discards that call discards the winner too. */
-  readonly after: string;
-  /** Set unless an outcome has caused the win. The time counts from the function's first call. */
-  readonly plain?: readonly [lastSeq: number, elapsedMs: number];
-}
 
 export interface RaceRecord {
   /** The index of the member that has won in an earlier execution. */
@@ -42,6 +34,9 @@ export class RaceWinners {
   constructor(kernel: KernelState, ending: FunctionEnding) {
     this.#kernel = kernel;
     this.#ending = ending;
+    kernel.beforeStore = ({ slot }) => {
+      if (!ending.isClosed && [...this.#unsaved.values()].some(({ losers }) => losers?.includes(slot))) this.save();
+    };
   }
 
   /** Whether the replay waits for a plain winner. It must not pause meanwhile, because the first execution got further. */
@@ -49,20 +44,20 @@ export class RaceWinners {
     return this.#awaited.size > 0;
   }
 
-  /** `name` lists the slots of the race's calls. */
-  open(name: readonly string[]): RaceRecord {
+  /** `name` identifies the race by slots. `calls` has the slots of all its calls by the time that it is decided. */
+  open(name: readonly string[], calls: readonly string[]): RaceRecord {
     const { log, names, position, openedMs, attempt } = this.#kernel;
     const hash = hashName(["race", ...name]);
     const count = this.#counts.get(hash) ?? 0;
     this.#counts.set(hash, count + 1);
     const slot = log.currentSlot(formatSlot(hash, count));
     const stored = log.findResult(slot) as StoredWinner | undefined;
-    if (stored && log.isDiscarded(stored.after)) return this.open(name);
+    if (stored && log.isDiscarded(stored.after)) return this.open(name, calls);
     if (stored) return { winner: stored.winner, onDecided: stored.plain ? this.#await(stored) : () => undefined };
     const onDecided = (winner: number, isPlain: boolean) => {
       const elapsedMs = Math.ceil(attempt.options.scope.ports.clock.monotonicMs() - openedMs);
       const plain = isPlain && ([position.highestSeq, elapsedMs] as const);
-      this.#unsaved.set(slot, { winner, after: names.lastOutcomeSlot, ...(plain && { plain }) });
+      this.#unsaved.set(slot, { winner, after: names.lastOutcomeSlot, ...(plain && { plain, losers: [...calls] }) });
     };
     return { winner: undefined, onDecided };
   }

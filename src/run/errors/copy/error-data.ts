@@ -1,9 +1,9 @@
 /** Copies the data that an error carries: the service's answer, within limits, and without the request and its credentials. */
 
-import { findEnvironmentKeys, keyName, removeLikelyKeys } from "../../../util/client-keys.ts";
-import { isCredential, isPublicName } from "../../../util/credential-names.ts";
 import { readExactNumber } from "../../../util/exact-number.ts";
 import { readProperty } from "../../../util/read-property.ts";
+import { findEnvironmentKeys, keyName, removeLikelyKeys } from "../../../util/secrets/client-keys.ts";
+import { isCredential, isPublicName } from "../../../util/secrets/credential-names.ts";
 import { isObject, isPlainObject } from "../../request/field-validators.ts";
 import { errorTag } from "./restore-error.ts";
 

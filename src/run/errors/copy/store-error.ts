@@ -4,8 +4,8 @@
  */
 
 import { AgentmaticError } from "../../../errors.ts";
-import { removeLikelyKeys } from "../../../util/client-keys.ts";
 import { readProperty } from "../../../util/read-property.ts";
+import { removeLikelyKeys } from "../../../util/secrets/client-keys.ts";
 import { findHttpStatuses } from "../http-status.ts";
 import { findBuiltInClassName, listSubclassPrototypes, storeClasses, suppressedClass } from "./error-classes.ts";
 import { type CopyBudget, createCopyBudget, ErrorDataCopier, maxNestedErrors } from "./error-data.ts";

@@ -2,8 +2,9 @@
  * What a stored error keeps of its HTTP response. Code such as `error.response?.data.message` expects a whole response or none, so a
  * response never keeps its status alone.
  */
-import { isPublicName } from "../../../util/credential-names.ts";
+
 import { readProperty } from "../../../util/read-property.ts";
+import { isPublicName } from "../../../util/secrets/credential-names.ts";
 import { findHttpStatuses } from "../http-status.ts";
 import { copyShape, type ErrorDataCopier } from "./error-data.ts";
 

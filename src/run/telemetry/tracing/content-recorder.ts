@@ -2,8 +2,8 @@
 
 import { invalid } from "../../../errors.ts";
 import { isSameRegion } from "../../../util/region-names.ts";
-import { removeQuotedValues } from "../../../util/remove-quoted-values.ts";
 import { findSafeErrorFields } from "../../../util/safe-error.ts";
+import { removeQuotedValues } from "../../../util/secrets/remove-quoted-values.ts";
 import type { ResidencyRule } from "../../run-record.ts";
 import { summaryHeading } from "./gen-ai-messages.ts";
 import { StateDiffTracker } from "./state-diff-tracker.ts";

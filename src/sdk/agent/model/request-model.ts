@@ -8,7 +8,7 @@ import type { Price } from "../../../run/model-price.ts";
 import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { unwrapBlockedRequest } from "../../../run/residency/outbound/check-request.ts";
 import { noSpan } from "../../../run/telemetry/tracing/tracing-interface.ts";
-import { withoutClientKeys } from "../../../util/client-keys.ts";
+import { withoutClientKeys } from "../../../util/secrets/client-keys.ts";
 import { addUsage, type Usage, usageOfCall } from "../usage/token-usage.ts";
 import { AdaptedRequest, type ModelRequest } from "./adapt-request.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";

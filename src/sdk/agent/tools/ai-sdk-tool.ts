@@ -5,7 +5,7 @@ import type { FlexibleSchema, Tool as SdkTool, ToolExecutionOptions } from "@ai-
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { isStandardSchema, parseWithSchema } from "../../../engine/graph/standard-schema.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import { toIdempotencyUuid } from "../../../run/idempotency-uuid.ts";
+import { toIdempotencyUuid } from "../../../run/derived-ids/idempotency-uuid.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
 import { buildPrompt } from "../prompt/build-prompt.ts";
 import { fromSdkOutput } from "./output/ai-sdk-tool-output.ts";

@@ -9,8 +9,8 @@ import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import type { BudgetAccount } from "../../../engine/policy/budget/budget-account.ts";
 import { costOfTokens, type Price } from "../../../run/model-price.ts";
 import { noSpending, type Spending, sumSpending } from "../../../run/model-usage.ts";
+import { raceAbort } from "../../../util/concurrency/race-abort.ts";
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
-import { raceAbort } from "../../../util/race-abort.ts";
 
 type Content = Pick<LanguageModelV4CallOptions, "prompt" | "tools" | "responseFormat">;
 

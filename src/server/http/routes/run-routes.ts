@@ -3,7 +3,7 @@
 import type { Hono } from "hono";
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { Timers } from "../../../ports.ts";
-import { moveRun } from "../../../run/api/move-run-to-version.ts";
+import { moveRun } from "../../../run/api/repair/move-run-to-version.ts";
 import type { ConfirmedRepairOptions, RepairOptions } from "../../../run/api/repair-api.ts";
 import type { RetryFromOptions, RetryOptions } from "../../../run/api/retry-api.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, SubmitRequest } from "../../../run/api/runs-api.ts";
@@ -32,7 +32,7 @@ interface RunRoutesOptions {
 
 export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onError }: RunRoutesOptions): void {
   app.post("/runs", async (c) => {
-    const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "events"]);
+    const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "signal", "events"]);
     const { graph } = body;
     if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a workflow or graph");
     const isStreaming = wantsEvents(c);

@@ -9,7 +9,7 @@ import { eachRun, maxRunsPerQuery, type RunAndThreadIds } from "../../../run/sto
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { SearchHit, SearchIndex } from "../../../storage/checkpoint/search-index-interface.ts";
 import { eachRecentResumeId, readResumeAlias } from "../../../storage/waits/resumes/resume-aliases.ts";
-import { Poller } from "../../../util/poller.ts";
+import { Poller } from "../../../util/concurrency/poller.ts";
 import type { NewRunNotifier } from "../request/api-call-context.ts";
 
 const pollMs = 500;

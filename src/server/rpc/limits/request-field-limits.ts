@@ -61,7 +61,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "thread_id",
     "time_zone",
   ),
-  ...limitFields(maxNameLength, "limit_line", "traceparent", "version", "zone"),
+  ...limitFields(maxNameLength, "limit_line", "signal_name", "traceparent", "version", "zone"),
   ...limitFields(
     maxNameLength,
     "confirm",

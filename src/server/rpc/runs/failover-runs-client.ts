@@ -11,7 +11,7 @@
 import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
 import { forward, forwardStream, interceptCalls } from "../../../run/api/middleware.ts";
-import { withRetryKey } from "../../../run/api/retry-keys.ts";
+import { withRetryKey } from "../../../run/api/repair/retry-keys.ts";
 import type { RunsApi } from "../../../run/api/runs-api.ts";
 import { withRetryRunId, withRetryThreadId } from "../../../run/errors/idempotent-retry-advice.ts";
 import { isShutdownError } from "../../../run/errors/shutdown-error.ts";

@@ -4,8 +4,8 @@ import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../../ports.ts";
 import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
-import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import { rejectIdentityKeys } from "../../../run/api/reject-identity-keys.ts";
+import { moveRun } from "../../../run/api/repair/move-run-to-version.ts";
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
 import type {
   ContextOf,

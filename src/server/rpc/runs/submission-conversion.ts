@@ -82,7 +82,7 @@ export function deliveryFromWire({ omitOutput, mergeTokens }: Partial<WireDelive
 }
 
 export function submissionToWire(request: SubmitRequest): wire.SubmitRequest {
-  const { graph, threadId = "", input, checkpointId = "", encoded } = request;
+  const { graph, threadId = "", input, checkpointId = "", encoded, signal } = request;
   const start = parseStartTime(request);
   return create(wire.SubmitRequestSchema, {
     graph,
@@ -91,13 +91,16 @@ export function submissionToWire(request: SubmitRequest): wire.SubmitRequest {
     options: optionsToWire(request),
     hasGeneratedId: request.hasGeneratedId ?? false,
     ...(input === undefined ? {} : { input: jsonToWire("input", input) }),
+    ...(signal && { signalName: signal[0], signalPayload: jsonToWire("payload", signal[1] ?? null) }),
     ...(encoded ? { encoded: { ...encoded, kind: runKindToWire(encoded.kind) } } : {}),
     ...(start && ("atMs" in start ? { startAt: timestampFromMs(start.atMs) } : { delayMs: BigInt(start.delayMs) })),
   });
 }
 
 export function submissionFromWire(message: wire.SubmitRequest): SubmitRequest {
-  const { graph, threadId, input, checkpointId, options, encoded, startAt, delayMs } = message;
+  const { graph, threadId, input, checkpointId, options, encoded, startAt, delayMs, signalName, signalPayload } =
+    message;
+  const payload = signalPayload ? jsonFromWire("signal_payload", signalPayload) : null;
   return {
     graph,
     ...optionalString("threadId", threadId),
@@ -105,6 +108,7 @@ export function submissionFromWire(message: wire.SubmitRequest): SubmitRequest {
     ...optionalString("checkpointId", checkpointId),
     ...optionsFromWire(options),
     ...(message.hasGeneratedId && { hasGeneratedId: true }),
+    ...((signalName || signalPayload) && { signal: [signalName, payload] }),
     ...(encoded ? { encoded: encodedFromWire(encoded) } : {}),
     ...(startAt && { startAt: new Date(timestampMs(startAt)) }),
     ...optionalNumber("delayMs", toSafeInteger("delay_ms", delayMs)),

@@ -18,7 +18,7 @@ import type {
   WorkerInfo,
 } from "../../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
-import { raceAbort } from "../../../util/race-abort.ts";
+import { raceAbort } from "../../../util/concurrency/race-abort.ts";
 import { isServerResponse } from "../conversion/errors.ts";
 
 /** Calls are paused while this many frames are waiting for the coordinator. */

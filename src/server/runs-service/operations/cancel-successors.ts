@@ -1,6 +1,6 @@
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import type { SuccessorFilter } from "../../../run/api/repair/successor-filter.ts";
 import type { RepairResult } from "../../../run/api/repair-api.ts";
-import type { SuccessorFilter } from "../../../run/api/successor-filter.ts";
 import { isSelected, toCancellationTerms } from "../../../run/cancellation-terms.ts";
 import { tenantOf } from "../../../run/owner.ts";
 import { BackgroundReader } from "../../../run/residency/background-reader.ts";
@@ -15,10 +15,10 @@ export async function cancelSuccessors(
   filter: SuccessorFilter,
 ): Promise<RepairResult> {
   const { saver, ports, enforcer } = coordinator;
-  const { graph, user, excludeChildren } = filter;
+  const { sameWorkflow, graph = sameWorkflow ? run.spec.graph.name : undefined, user, line, excludeChildren } = filter;
   // The caller may have access to only this run's tenant.
   const tenant = tenantOf(run.spec) ?? filter.tenant;
-  const selection = toCancellationTerms({ graph, user, tenant, ...(excludeChildren && { isChild: false }) });
+  const selection = toCancellationTerms({ graph, user, tenant, line, ...(excludeChildren && { isChild: false }) });
   const readings = parseRequest(filter, runStatuses).termSets.map((metadata) => [...selection, ...metadata]);
   const terms = readings.find((reading) => isSelected(run, reading));
   if (!terms || !(isEnding(run.state.status) || run.state.cancelRequested)) return "outdated";

@@ -27,8 +27,8 @@ import { findStartSeq } from "../../../storage/checkpoint/read/commit-reader.ts"
 import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
 import { readAnswer } from "../../../storage/waits/resumes/approver-documents.ts";
 import { listHandoffs } from "../response-views.ts";
-import { listTimelineTasks } from "./read-tasks.ts";
 import { type CommitWithWrites, type Entry, type FoundSegment, SegmentReader } from "./segment-reader.ts";
+import { listTimelineTasks } from "./tasks/read-tasks.ts";
 
 type Step = Omit<TimelineStep, "segment">;
 

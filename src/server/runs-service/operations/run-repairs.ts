@@ -9,6 +9,7 @@ import {
 import { planRepair } from "../../../engine/driver/retry/plan-repair.ts";
 import { endingOf } from "../../../engine/driver/retry/prepare-retry.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
+import { skipRepair } from "../../../run/api/repair/repair-planner.ts";
 import {
   type ConfirmedRepairOptions,
   checkRepairOptions,
@@ -16,7 +17,6 @@ import {
   type RepairPreview,
   type RepairResult,
 } from "../../../run/api/repair-api.ts";
-import { skipRepair } from "../../../run/api/repair-planner.ts";
 import { isHaltedRun } from "../../../run/errors/halting-refusals.ts";
 import { isRetryRefusal, refuseRetry } from "../../../run/errors/retry-refusals.ts";
 import { hashJson } from "../../../run/request/metadata.ts";

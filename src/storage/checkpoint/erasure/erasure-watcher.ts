@@ -2,9 +2,9 @@
 import { backgroundPorts, type Ports } from "../../../ports.ts";
 import { standaloneJobIntervalsMs } from "../../../run/background-job.ts";
 import { zoneStores } from "../../../run/store/document-index.ts";
+import { IdlePollingThrottle } from "../../../util/concurrency/idle-polling-throttle.ts";
+import { Poller } from "../../../util/concurrency/poller.ts";
 import { countContentFills } from "../../../util/content-caches.ts";
-import { IdlePollingThrottle } from "../../../util/idle-polling-throttle.ts";
-import { Poller } from "../../../util/poller.ts";
 import type { Saver } from "../saver.ts";
 import { clearCaches, hasNodeCaches, readLastErasure } from "./erasable-caches.ts";
 

@@ -124,7 +124,10 @@ export function exportMessage(message: StoredMessage): object {
       ...(submission && { submission }),
     };
   }
-  return { ...pick(message, "id", "runId", "sentAtMs"), input: valueToJson(message.input) };
+  const sent = pick(message, "id", "runId", "sentAtMs");
+  if (message.type === "resume") return { ...sent, input: valueToJson(message.input) };
+  const { outcome } = message;
+  return { ...sent, outcome: outcome && valueToJson("result" in outcome ? outcome.result : outcome.failure) };
 }
 
 export function exportResumeAlias(document: StoredDocument): object {

@@ -18,7 +18,7 @@ import {
 } from "../../../run/store/document-scans-and-updates.ts";
 import { documentConflict } from "../../../run/store/document-store-interface.ts";
 import { fromCompanionId } from "../../../run/store/langgraph-thread-ids.ts";
-import { eraseSweepPositions } from "../../../run/store/sweep-documents.ts";
+import { eraseSweepPositions } from "../../../run/store/sweeps/sweep-documents.ts";
 import { updateRunRecord } from "../../../run/store/update-run-record.ts";
 import { eraseCaches } from "../../checkpoint/erasure/erasable-caches.ts";
 import { withCompanionId } from "../../checkpoint/langgraph/companion-thread.ts";

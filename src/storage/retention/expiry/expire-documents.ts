@@ -6,7 +6,7 @@ import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../../..
 import { sweepDocuments } from "../../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../../run/store/document-store-interface.ts";
 import { schedulePrefix } from "../../../run/store/schedule-documents.ts";
-import type { SweepProgress } from "../../../run/store/sweep-progress.ts";
+import type { SweepProgress } from "../../../run/store/sweeps/sweep-progress.ts";
 import { loadThreadRecord, threadRecordPrefix } from "../../../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../../../run/store/timer-documents.ts";
 import { findCompanionByName } from "../../checkpoint/langgraph/companion-thread.ts";

@@ -1,9 +1,9 @@
 import { invalid } from "../../../errors.ts";
 import { type Ports, systemPorts } from "../../../ports.ts";
 import { jobIntervalsMs } from "../../../run/background-job.ts";
-import { noProgress, type SweepProgress } from "../../../run/store/sweep-progress.ts";
+import { noProgress, type SweepProgress } from "../../../run/store/sweeps/sweep-progress.ts";
 import type { Retention } from "../../../run/versions/graph-version-catalog.ts";
-import { Poller } from "../../../util/poller.ts";
+import { Poller } from "../../../util/concurrency/poller.ts";
 
 export interface SweepOptions {
   /** The retention period in milliseconds. */

@@ -120,7 +120,7 @@ class PersonalExport {
       if (signals.length > 0)
         yield toRecord("signals", threadId, this.#includesOthers(signals, threadId), signals.map(exportMessage));
       for (const message of messages)
-        if (message.type === "resume") yield toRecord("resume", threadId, false, exportMessage(message));
+        if (message.type !== "signal") yield toRecord("resume", threadId, false, exportMessage(message));
     }
   }
 

@@ -2,7 +2,7 @@
  * The keys and values of the `child/` collection. A log is the documents `child/THREAD_HASH/RUN_HASH/NUMBER`, of which the first
  * only names the parent. A value is a line of JSON, followed by a list of entries or by part of a large payload.
  */
-import { deriveRunId } from "../../../run/derive-run-id.ts";
+import { deriveRunId } from "../../../run/derived-ids/derive-run-id.ts";
 import { zoned, zoneOf } from "../../../run/ids.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { ParentRef } from "../../../run/run-record.ts";

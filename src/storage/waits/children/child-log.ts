@@ -8,6 +8,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
+import { zoned, zoneOf } from "../../../run/ids.ts";
 import type { ParentRef } from "../../../run/run-record.ts";
 import { type DocumentKey, type DocumentWrite, writeDocument } from "../../../run/store/collections.ts";
 import { storeOf, type ZonedDocuments } from "../../../run/store/document-index.ts";
@@ -25,8 +26,8 @@ import {
   type StoredDocument,
 } from "../../../run/store/document-store-interface.ts";
 import { encodeChildTimer } from "../../../run/store/timer-documents.ts";
+import { KeyedMutex } from "../../../util/concurrency/keyed-mutex.ts";
 import { trackContent } from "../../../util/content-caches.ts";
-import { KeyedMutex } from "../../../util/keyed-mutex.ts";
 import { decodeValue, encodeJson } from "../../checkpoint/codec/state-codec.ts";
 import {
   childIdPrefix,
@@ -83,7 +84,7 @@ export class ChildLog {
   #isObsolete = false;
   #payloadCalls = 0;
   #openedMs = 0;
-  #batch: { readonly entries: LogEntry[]; readonly written: Promise<void> } | undefined;
+  #batch: { readonly entries: Set<LogEntry>; readonly written: Promise<void> } | undefined;
 
   private constructor(store: ZonedDocuments, { threadId, runId }: ParentRef, ports: LogPorts) {
     this.parent = { threadId, runId };
@@ -133,6 +134,11 @@ export class ChildLog {
     return this.#idPrefix + index;
   }
 
+  /** Returns the ID that the run of a `ctx.submit` gets unless its caller has chosen one. */
+  submittedRunIdOf({ start: { submissionId } }: Child, tenant: string | undefined): string {
+    return zoned(zoneOf(this.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
+  }
+
   find(childId: string): Child | undefined {
     const child = this.state.children[Number(childId.slice(this.#idPrefix.length))];
     return child && this.idOf(child) === childId ? child : undefined;
@@ -144,22 +150,22 @@ export class ChildLog {
   }
 
   /**
-   * Resolves once the entries are stored and applied.
+   * Resolves once the entries are stored and applied. An entry that concurrent calls share is written once.
    *
    * @throws If this copy is obsolete: `NotFound` if the whole log is gone, and otherwise `Conflict`.
    */
   append(entries: readonly LogEntry[]): Promise<void> {
     if (entries.length === 0) return Promise.resolve();
     this.#batch ??= {
-      entries: [],
+      entries: new Set(),
       written: this.#mutex.run("segments", async () => {
         await undefined;
         const batch = this.#batch!;
         this.#batch = undefined;
-        await this.#write(batch.entries);
+        await this.#write([...batch.entries]);
       }),
     };
-    for (const entry of entries) this.#batch.entries.push(entry);
+    for (const entry of entries) this.#batch.entries.add(entry);
     return this.#batch.written;
   }
 
@@ -209,9 +215,10 @@ export class ChildLog {
    */
   async setTimer(intervalMs: number = minCheckIntervalMs): Promise<void> {
     const timer = this.#nextTimer(intervalMs);
-    await retryOnConflict(async () =>
-      writeDocument(this.#store, { ...timer, expected: (await readDocumentVersion(this.#store, timer.key)) ?? null }),
-    );
+    if (!(await putIfAbsent(this.#store, timer)))
+      await retryOnConflict(async () =>
+        writeDocument(this.#store, { ...timer, expected: (await readDocumentVersion(this.#store, timer.key)) ?? null }),
+      );
     this.timers.set(timer.key, timer.version);
   }
 

@@ -85,6 +85,8 @@ export class Line {
   #known: StoredHead | undefined;
   /** False after a decision has failed, because `#known` may then be outdated. */
   #isKnownCurrent = false;
+  /** Whether no run waited at the last decision. */
+  #wasEmpty = false;
   /** Set after a write with pages has failed. */
   #mayHaveUnusedPages = false;
 
@@ -133,7 +135,9 @@ export class Line {
         suspects.length > 0 ||
         (decision.mustRepeat && (arrivals.length > 0 || (await hasEntries(this.#host.saver, this.id))));
       if (!mustRepeat) return { holders: decision.holders, active, successor: decision.successor };
-      round = [{ suspects }, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
+      // A line whose holder lends its permit looks full even if a descendant has room.
+      const next = { suspects, looksAtEntries: decision.mustRepeat };
+      round = [next, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
     }
   }
 
@@ -164,8 +168,12 @@ export class Line {
     const pageSize = Math.min(batchSize, Math.max(1, highestLimit - holders.size)) + 1;
     const picker = new EntryPicker(storeOf(saver, this.id), this.id, head.rotation, pageSize);
     const granted: LineEntry[] = [];
+    // A permit that stays free causes a look at the entries after the write. If none is expected, that look is enough.
+    const onlyFrees =
+      freed > 0 && !successor && !head.rotation && requests.every(({ released, arrival }) => released && !arrival);
     const mayGrant =
-      freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries);
+      !(onlyFrees && this.#wasEmpty) &&
+      (freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries));
     while (mayGrant && granted.length < batchSize) {
       const entry = await picker.pick(hasRoom);
       if (!entry) break;
@@ -190,6 +198,7 @@ export class Line {
     }
 
     if (successor && holders.has(successor.id)) successor = undefined;
+    this.#wasEmpty = picker.isEmpty && requests.every(({ arrival }) => !arrival || holders.has(arrival.id));
 
     // See `listPageKeys`.
     mustWrite ||= stored.version !== null && this.#findUnused(listedPageKeys, stored).length > 0;

@@ -40,6 +40,7 @@ export interface OutgoingSignal {
 export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Ports): Promise<SignalReceipt> {
   const { threadId, runId, options } = signal;
   checkSignal(signal);
+  // The store deduplicates by `key`, which repetitions share. `id` is unique to this call, so that it can recognize its own message.
   const nonce = ports.ids.next();
   const key = signalKey(signal, options.idempotencyKey ?? nonce);
   const id = options.idempotencyKey === undefined ? nonce : `${key}~${nonce}`;
@@ -59,13 +60,19 @@ export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Po
   if (status && isEnding(status) && !isDuplicate)
     throw new AgentmaticError("FailedPrecondition", "The run has ended, and cannot receive a signal.");
   announceThreadChange(saver, threadId);
-  // A store that has repeated its request may report the signal as its own duplicate.
+  // A store that retries after a lost response reports this call's own message as a duplicate. It is none if the stored ID is ours.
   return { duplicate: isDuplicate && options.idempotencyKey !== undefined && !(await isWaiting(saver, threadId, id)) };
 }
 
 /** Returns the key of a signal's message, if its sender has chosen an idempotency key. */
 export function idempotencyHashOf(signalId: string): string | undefined {
   return /^[0-9a-f]{24}(?=~)/.exec(signalId)?.[0];
+}
+
+/** Whether the thread has an unconsumed signal that this one repeats. `sendSignal` does not report that for an ended run. */
+export async function repeatsWaitingSignal(saver: Saver, signal: OutgoingSignal): Promise<boolean> {
+  const key = signalKey(signal, signal.options.idempotencyKey ?? "");
+  return (await readMessages(saver, signal.threadId)).some((message) => message.key === key);
 }
 
 async function isWaiting(saver: Saver, threadId: string, signalId: string): Promise<boolean> {

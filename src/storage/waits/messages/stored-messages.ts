@@ -1,4 +1,4 @@
-/** The stored form of the messages to a thread: signals, and resumes such as answers (P38). */
+/** The stored form of the messages to a thread: signals, resumes such as answers, and lingering tasks (P38). */
 
 import type { ErrorValue } from "../../../errors.ts";
 import { zoned, zoneOf } from "../../../run/ids.ts";
@@ -71,7 +71,23 @@ export const resumeOptionNames = [
 
 export type ResumeOptions = Pick<RunSpec, (typeof resumeOptionNames)[number]>;
 
-export type StoredMessage = StoredSignal | StoredResume;
+/** Encoded like the task's own record. */
+export type TaskOutcome = { readonly result: Uint8Array } | { readonly failure: Uint8Array };
+
+/** The loser of a race that goes on while its run is paused. Its process replaces the message to renew the lease or add the outcome. */
+export interface StoredLingeringTask {
+  readonly type: "task";
+  /** The task's ID. */
+  readonly id: string;
+  readonly runId: string;
+  /** The checkpoint at which its superstep began. */
+  readonly checkpointId: string;
+  readonly sentAtMs: number;
+  readonly aliveUntilMs: number;
+  readonly outcome?: TaskOutcome;
+}
+
+export type StoredMessage = StoredSignal | StoredResume | StoredLingeringTask;
 
 /** A message with the key under which the store has it. */
 export type Keyed<Message extends StoredMessage> = Message & { readonly key: string };

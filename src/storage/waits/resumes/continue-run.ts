@@ -256,7 +256,11 @@ class ResumeSender {
       !run.state.pause ||
       !takesAnyAnswer(target.head, questions ?? [], sentAtMs) ||
       (this.#resume.answer && !questions);
-    const sent = await this.#wake(due, address, false);
+    // If the run was no longer paused, the revision of `due` is that of another change, such as a cancellation, which a wake-up would undo.
+    const sent =
+      status === "interrupted"
+        ? await this.#wake(due, address, false)
+        : this.#describe(due, address, { isRepeat: false, hasWoken: false });
     return await this.#markSent(address, { ...sent, isAcceptable: !needsVerdict, answer: message.answer });
   }
 
@@ -358,7 +362,8 @@ class ResumeSender {
     const { coordinator } = this.#options;
     const from = withVersion(run, run.state, this.#resume.spec.graph.version);
     const atMs = this.#host.ports.clock.wallMs();
-    const woken = await wakeRun(this.#saver, run, { coordinator, atMs, from }).catch(() => undefined);
+    const onlyIfFree = from === run.state;
+    const woken = await wakeRun(this.#saver, run, { coordinator, atMs, from, onlyIfFree }).catch(() => undefined);
     return this.#describe(woken ?? run, address, { isRepeat, hasWoken: woken?.state.status === "queued" });
   }
 

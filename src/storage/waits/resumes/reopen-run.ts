@@ -1,6 +1,11 @@
 import type { Ports } from "../../../ports.ts";
-import { reopenedState, withVersion, wokenState } from "../../../run/lifecycle/pause-transitions.ts";
-import type { Reopening, RunRecord, RunSpec } from "../../../run/run-record.ts";
+import {
+  type ReopeningCause,
+  reopenedState,
+  withVersion,
+  wokenState,
+} from "../../../run/lifecycle/pause-transitions.ts";
+import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { keyBypassError } from "../../../run/workflow-key.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -20,13 +25,10 @@ export interface ReopeningHost {
   readonly hasGate?: true;
 }
 
-export interface ReopenOptions {
+export interface ReopenOptions extends ReopeningCause {
   readonly coordinator: string | null;
   /** The graph version that continues the run. Default: its own. */
   readonly version?: string | undefined;
-  /** The key of a message that has been sent, and says how to continue. */
-  readonly messageKey?: string | undefined;
-  readonly repair?: Reopening["repair"] | undefined;
   /** Replaces the run's spec. The run must then have been read with its input. */
   readonly spec?: RunSpec | undefined;
   /** The URL that the message sets, if any. */
@@ -43,14 +45,14 @@ export interface ReopenOptions {
 export async function reopenRun(
   host: ReopeningHost,
   run: RunRecord,
-  { coordinator, version, messageKey, repair, spec, webhook, mayQueue }: ReopenOptions,
+  { coordinator, version, spec, webhook, mayQueue, ...cause }: ReopenOptions,
 ): Promise<RunRecord | undefined> {
   const { saver, ports } = host;
   checkMayReopen(host, run);
   await renewEndReports(host, run, webhook);
   const atMs = ports.clock.wallMs();
   const from = {
-    ...withVersion(run, reopenedState(run, atMs, messageKey, repair), version),
+    ...withVersion(run, reopenedState(run, atMs, cause), version),
     revision: run.state.revision,
   };
   const reopened = mayQueue

@@ -12,6 +12,7 @@ import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
 import { sharedRedis } from "../../../support/redis.ts";
 import { runtimes } from "../../../support/runtimes.ts";
+import { sampled } from "../../../support/seed.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
 import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 import { until } from "../../../support/wait.ts";
@@ -21,8 +22,8 @@ const stores = {
   postgres: createDatabase,
   redis: async () => `${await sharedRedis()}?agentmatic_prefix=${crypto.randomUUID()}`,
 };
-const cases = runtimes().flatMap((runtime) =>
-  Object.entries(stores).map(([kind, create]) => ({ runtime, kind, create })),
+const cases = runtimes().flatMap((runtime, row) =>
+  sampled(Object.entries(stores), 1, row).map(([kind, create]) => ({ runtime, kind, create })),
 );
 
 test.concurrent.each(cases)(

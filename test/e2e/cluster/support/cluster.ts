@@ -19,6 +19,7 @@ import { sharedRedis } from "../../../support/redis.ts";
 import { type Runtime, runtimes } from "../../../support/runtimes.ts";
 import { createBucket, sharedUrl } from "../../../support/s3.ts";
 import { isLong } from "../../../support/seed.ts";
+import { snapshotFlags } from "../../../support/startup-snapshot.ts";
 import { until } from "../../../support/wait.ts";
 import type { ChildOptions } from "./coordinator-child.ts";
 import { checkDurability, readStoredRuns, readStoredTasks, type Verdict } from "./durability-checker.ts";
@@ -171,9 +172,10 @@ export class Cluster {
   ): Promise<Child> {
     const modules = scriptArgs.filter((arg) => arg.endsWith(".ts"));
     const useBundle = runtime.name === "node" && modules.every(isBundled);
-    const { cmd, args } = runtime.command(
-      scriptArgs.map((arg) => (useBundle && modules.includes(arg) ? bundled(arg) : arg)),
-    );
+    const { cmd, args } = runtime.command([
+      ...(useBundle && !env.NODE_OPTIONS ? snapshotFlags() : []),
+      ...scriptArgs.map((arg) => (useBundle && modules.includes(arg) ? bundled(arg) : arg)),
+    ]);
     const [program = "", ...rest] = [...wrapper, cmd, ...args];
     const child = await start(program, rest, {
       env: {

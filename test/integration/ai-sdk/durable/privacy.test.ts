@@ -283,3 +283,11 @@ test("concurrent calls cause no warning", async () => {
   await Promise.all(Array.from({ length: 20 }, async () => await (await agent.stream({ prompt: "recall" })).text));
   expect(log.mock.calls.filter(([level]) => level === "warn")).toEqual([]);
 });
+
+test("a tool's error enters the conversation without the parameters of its query", async () => {
+  const execute = (): Promise<string> => Promise.reject(new Error("Failed query: insert\nparams: argon-of-ada"));
+  const plain = new ToolLoopAgent({ model: createModel(), tools: { save: tool({ inputSchema, execute }) } });
+  const agent: Wire = durable(plain, { name: "saver", checkpointer: new MemorySaver() });
+  const { text } = await agent.generate({ prompt: "save it" });
+  expect(text).toMatch(/Failed query: insert\nparams: \[values omitted\]$/);
+});

@@ -5,6 +5,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { adopt } from "../../../../src/run/lifecycle/state-transitions.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 import { assertOk, assertOutcomes, rejects } from "../../../../src/testing/assert.ts";
 import {
   admitAndClaim,
@@ -157,4 +158,16 @@ test("P7, P11: a retried update succeeds unless another client has changed the r
     async () => direct.updateRun(runId, adopt(await requireRun(direct, runId), "coordinator-5")),
   );
   expect((await requireRun(direct, runId)).state.coordinator).toBe("coordinator-5");
+});
+
+test("P7: a retried batch of replacements tells each run's own change from another's", async () => {
+  const replace = (saver: PostgresSaver, run: RunRecord, coordinator: string) =>
+    saver.waits.replaceRun(run, { state: adopt(run, coordinator) });
+  const own = (await replace(proxied, await requireRun(direct, held.runId), "first"))!;
+  const outdated = await requireRun(direct, (await admitAndClaim(direct)).runId);
+  await replace(direct, outdated, "rival");
+  const results = await withLostResponse(() =>
+    Promise.all([outdated, own].map((run) => replace(proxied, run, "next"))),
+  );
+  expect(results.map((run) => run?.state.coordinator)).toEqual([undefined, "next"]);
 });

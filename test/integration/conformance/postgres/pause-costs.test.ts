@@ -90,7 +90,7 @@ test.each<[string, Scenario, string[]]>([
 test.each<[string, Scenario, number]>([
   ["two tasks and a question", { wait: (ctx) => ctx.interrupt("ok?"), wake: "answer" }, 16],
   // Two of them store and delete the line's reminder, which the runs of a busy line share.
-  ["one task under a limit", { concurrency: 1 }, 14],
+  ["one task under a limit", { concurrency: 1 }, 12],
 ])("%s", async (_name, scenario, maxCalls) => {
   const calls = await listCalls(scenario);
   expect(calls.length, calls.join()).toBeLessThanOrEqual(maxCalls);

@@ -26,6 +26,7 @@ const batches = new Set([
   "putWrites",
   "putWritesAndDocuments",
   "renew",
+  "replaceActiveRuns",
   "sendMessages",
   "wake",
   "writeDocuments",

@@ -73,6 +73,8 @@ export class JobModel {
     if (!isBusy) this.#report(run, `found its key busy with ${joinedId ?? "no run"}`);
     if (run.spans.length > 0) this.#report(run, "has executed although its caller was turned away");
     run.isTurnedAway = true;
+    // A failover may have lost an earlier admission that had begun to execute. No row may be left of it.
+    run.runId = undefined;
   }
 
   /** Call this before the request for the retry of a failed run. */
@@ -85,7 +87,8 @@ export class JobModel {
 
   startTask(job: Job, name: string, { runId, threadId, epoch }: NodeContext): Execution {
     const { nowMs } = this.#sim;
-    const run = this.#identify(job, runId);
+    const run = this.runs.get(job.id)!;
+    if (!run.isTurnedAway) this.#identify(job, runId);
     const execution = { id: this.#sim.id(), job, threadId, epoch };
     this.#sim.note(`${job.id} starts ${name} in epoch ${epoch}`);
     if (this.#isLossy(run)) return execution;

@@ -207,8 +207,10 @@ export class JobSimulation {
     this.sim.note(`${run.job.id} is retried`);
     this.model.beginRetry(run);
     await this.#call(async (api) => {
-      if ((await this.#store.getRun(run.runId!))?.state.status === "failed")
-        await api.retry(run.runId!, { afterCleanup: true });
+      const record = await this.#store.getRun(run.runId!);
+      // A busy key may refuse the retry until the failed run expires. The next poll checks that it has not expired early.
+      if (!record) run.endStatus = "failed";
+      else if (record.state.status === "failed") await api.retry(run.runId!, { afterCleanup: true });
     });
     run.retry!.acceptedMs = this.sim.nowMs;
   }

@@ -2,9 +2,9 @@
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { type NodeContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import { applyRepairPlan, type RepairPlan } from "../../../../src/run/api/repair/repair-planner.ts";
+import { previewRepairs, toRepairClient } from "../../../../src/run/api/repair/repair-runs.ts";
 import type { RepairOptions, RepairResult } from "../../../../src/run/api/repair-api.ts";
-import { applyRepairPlan, type RepairPlan } from "../../../../src/run/api/repair-planner.ts";
-import { previewRepairs, toRepairClient } from "../../../../src/run/api/repair-runs.ts";
 import { isEnding, noteOf, type RunRecord } from "../../../../src/run/run-record.ts";
 import { generator } from "../../../support/seed.ts";
 import { ChaoticCluster } from "../chaotic-cluster.ts";

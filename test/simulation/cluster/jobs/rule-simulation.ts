@@ -127,7 +127,7 @@ export class RuleSimulation {
     }
   }
 
-  /** A request that is repeated after its run has ended is a new signal, so only a message that was sent once must count once. */
+  /** Each message counts once, however often its request was repeated. */
   async #checkSignals(): Promise<void> {
     const store = this.cluster.world.open();
     const listed: unknown[] = [];
@@ -139,7 +139,7 @@ export class RuleSimulation {
     }
     for (const [message, tries] of this.#tries) {
       const count = (this.#takers.get(message)?.size ?? 0) + listed.filter((each) => each === message).length;
-      if (count === 0 || count > tries)
+      if (count !== 1)
         this.sim.reportProblem(`message ${message} was sent ${tries} times, and is handled or listed ${count} times`);
     }
   }

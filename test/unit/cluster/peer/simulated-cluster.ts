@@ -9,7 +9,7 @@ import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { type Ports, sleep, type Timers } from "../../../../src/ports.ts";
 import type { OwnershipListener, PeerProcess } from "../../../../src/run/peer-ownership-interface.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
-import { raceAbort } from "../../../../src/util/race-abort.ts";
+import { raceAbort } from "../../../../src/util/concurrency/race-abort.ts";
 import { TestDisk } from "./simulated-disk.ts";
 import { type SimulatedPorts, simulatedPorts } from "./simulated-ports.ts";
 

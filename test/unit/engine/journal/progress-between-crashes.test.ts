@@ -55,7 +55,7 @@ async function countCrashes(define: (process: Process) => { plan: Plan }): Promi
   return counts;
 }
 
-/** Without `addedTasks`, a random id would halt the run. */
+/** Without `addedTasks`, a random id would halt the run. Such an id comes from the ports, because a body's own UUIDs are stable. */
 const inWorkflow = (body: (ctx: NodeRunContext, process: Process) => unknown) => (process: Process) =>
   workflow({ name: "job", addedTasks: ["load", "copy", "parse"] }, (_: unknown, ctx) => body(ctx, process));
 
@@ -77,9 +77,17 @@ test.each<[string, Parameters<typeof countCrashes>[0]]>([
   ],
   ["a nested task", inWorkflow((ctx, process) => ctx.task("all", () => copyAll(ctx, process)))],
   [
+    "a nested task with a failure that is caught",
+    inWorkflow((ctx, { work }) =>
+      ctx.task("all", async () => {
+        for (;;) await ctx.task("copy", () => work().then(fail)).catch(() => undefined);
+      }),
+    ),
+  ],
+  [
     "a task after one with a random id",
     inWorkflow(async (ctx, process) => {
-      await ctx.task({ name: "load", id: crypto.randomUUID() }, () => 1);
+      await ctx.task({ name: "load", id: ports.ids.next() }, () => 1);
       await copyAll(ctx, process);
     }),
   ],
@@ -116,15 +124,22 @@ test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
   ["a replayed failure", (ctx) => ctx.task("load", fail).catch(() => undefined)],
   [
     "a failure with a random id",
-    (ctx) => ctx.task({ name: "load", id: crypto.randomUUID() }, fail).catch(() => undefined),
+    (ctx) => ctx.task({ name: "load", id: ports.ids.next() }, fail).catch(() => undefined),
   ],
-  ["a task with a random id", (ctx) => ctx.task({ name: "load", id: crypto.randomUUID() }, () => 1)],
+  ["a task with a random id", (ctx) => ctx.task({ name: "load", id: ports.ids.next() }, () => 1)],
   [
     "a task inside one with a random id",
-    (ctx) => ctx.task({ name: "load", id: crypto.randomUUID() }, () => ctx.task("read", () => 1)),
+    (ctx) => ctx.task({ name: "load", id: ports.ids.next() }, () => ctx.task("read", () => 1)),
   ],
 ])("crashes after %s count", async (_what, before) => {
   const define = inWorkflow((ctx, { crash }) => before(ctx).then(() => ctx.task("parse", crash)));
+  expect(await countCrashes(define)).toEqual([0, 1, 2, 3, 4]);
+});
+
+test("crashes inside a task with a random id count, although it finishes a nested task each time", async () => {
+  const define = inWorkflow((ctx, process) =>
+    ctx.task({ name: "load", id: ports.ids.next() }, () => copyAll(ctx, process)),
+  );
   expect(await countCrashes(define)).toEqual([0, 1, 2, 3, 4]);
 });
 

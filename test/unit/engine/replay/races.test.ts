@@ -1,5 +1,13 @@
 import { describe, expect, test } from "vitest";
-import { type NodeRunContext, raceWaits, workflow } from "../../../../src/mod.ts";
+import {
+  Annotation,
+  type MemorySaver,
+  type NodeRunContext,
+  raceWaits,
+  START,
+  StateGraph,
+  workflow,
+} from "../../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { Site } from "../../../support/site.ts";
 import { dayMs, type Program, refusedWith, TestThread } from "./test-thread.ts";
@@ -92,6 +100,14 @@ async function startFlow(program: (ctx: NodeRunContext, site: Site) => unknown):
 }
 
 const resultOf = (site: Site) => site.ports.settle(site.run("r").result(), { limitMs: 2 * dayMs });
+async function answer(site: Site, value: string): Promise<void> {
+  const { status, interrupts } = await site.get("r");
+  expect(status).toBe("interrupted");
+  await site.act(site.run("r").answer(interrupts.find((each) => String(each.value).endsWith("?"))!.id, value));
+}
+
+const mailOf = async ({ options }: Site) =>
+  (await (options.store as MemorySaver).waits.readMail("r")).messages.map(({ key }) => key);
 const warningsOf = ({ ports }: Site) => ports.lines.flatMap(({ level, message }) => (level === "warn" ? message : []));
 
 describe("a loser that hangs", () => {
@@ -107,6 +123,50 @@ describe("a loser that hangs", () => {
 
   test.each(races)("does not delay the return: %s", async (_, race) => {
     expect(await new TestThread().run(async (ctx) => (await race(ctx)) ?? "list price")).toBe("list price");
+  });
+
+  const quote = async (ctx: NodeRunContext) => await ctx.task("quote", () => resolveAfter(ctx, 100, "quoted"));
+  const lateSecondStep = async (ctx: NodeRunContext) => [
+    await ctx.task("load", () => resolveAfter(ctx, 200, 1)),
+    await hang(ctx),
+  ];
+  test.each<[string, (ctx: NodeRunContext) => Promise<unknown>[]]>([
+    ["before the winner", (ctx) => [inTwoSteps(ctx), quote(ctx)]],
+    ["after the winner", (ctx) => [quote(ctx), inTwoSteps(ctx), timer(ctx)]],
+    ["beside a task", (ctx) => [inTwoSteps(ctx), ctx.task("quote", () => resolveAfter(ctx, 100, "quoted"))]],
+    ["that hangs after the win", (ctx) => [quote(ctx), lateSecondStep(ctx)]],
+  ])("does not block the return if a task has won: an async function %s", async (_, members) => {
+    const program: Program = async (ctx) => {
+      const winner = await Promise.race(members(ctx));
+      return await ctx.task("save", () => resolveAfter(ctx, 500, winner));
+    };
+    expect(await new TestThread().run(program)).toBe("quoted");
+  });
+
+  test("is not confused with the work that follows a task which started beside the race", async () => {
+    const sent: string[] = [];
+    await new TestThread().run(async (ctx) => {
+      const price = ctx.task("price", () => resolveAfter(ctx, 10, 1));
+      const user = ctx.task("user", () => resolveAfter(ctx, 50, "ada"));
+      await Promise.race([price, resolveAfter(ctx, dayMs, 0)]);
+      const mail = async (to: string) => sent.push(await ctx.task("mail", () => resolveAfter(ctx, 600, to)));
+      void mail(await user);
+      await ctx.task("note", () => 1);
+    });
+    expect(sent).toEqual(["ada"]);
+  });
+
+  test.each(["before", "after"])("is not confused with unawaited callbacks that start %s the winner", async (place) => {
+    const sent: string[] = [];
+    await new TestThread().run(async (ctx) => {
+      const mail = async (to: string) => sent.push(await ctx.task("mail", () => resolveAfter(ctx, 20_000, to)));
+      if (place === "before") ["ada", "bob"].forEach(mail);
+      const price = ctx.task("price", () => resolveAfter(ctx, 10, 1));
+      if (place === "after") ["ada", "bob"].forEach(mail);
+      const members = [price, resolveAfter(ctx, dayMs, 0)];
+      await Promise.race(place === "before" ? members.reverse() : members);
+    });
+    expect(sent).toEqual(["ada", "bob"]);
   });
 
   test.each(races)("does not block a later signal: %s", async (_, race) => {
@@ -157,12 +217,129 @@ describe("a loser that hangs", () => {
     await expect(new TestThread().run(program)).rejects.toThrow("late");
   });
 
-  test("is named in the run's log if it keeps a question back", async () => {
+  test.each(races)("does not keep a question back: %s", async (_, race) => {
+    const site = await startFlow(async (ctx) => {
+      const price = (await race(ctx)) ?? ctx.interrupt("price?");
+      return [price, await ctx.task("note", () => 1), ctx.interrupt("sure?")];
+    });
+    await site.ports.advance(10_000);
+    await answer(site, "40");
+    await answer(site, "yes");
+    expect(await resultOf(site)).toEqual(["40", 1, "yes"]);
+    expect(await mailOf(site)).toEqual([]);
+  });
+
+  test("does not keep a question back with only a checkpointer", async () => {
+    const thread = new TestThread();
+    const program: Program = async (ctx) => (await Promise.race([hang(ctx), timer(ctx)])) ?? ctx.interrupt("price?");
+    await thread.run(program);
+    expect(await thread.answer(program, "40")).toBe("40");
+  });
+
+  const inner = workflow("inner", (_: unknown, ctx) => ctx.waitForSignal("price"));
+  const raceThenWait: Program = async (ctx) =>
+    (await Promise.race([hang(ctx), ctx.sleep(300)])) ?? (await ctx.waitForSignal("price"));
+  test.each<[string, Program]>([
+    [
+      "a task",
+      (ctx) => Promise.race([hang(ctx), timer(ctx)]).then(() => ctx.task("t", () => ctx.waitForSignal("price"))),
+    ],
+    ["a subgraph", (ctx) => Promise.race([inTwoSteps(ctx), timer(ctx)]).then(() => ctx.invoke(inner, 1))],
+    ["the task that it belongs to", (ctx) => ctx.task("t", () => raceThenWait(ctx))],
+  ])("does not block a wait in %s", async (_, program) => {
+    const site = await startFlow(program);
+    await site.signal("r", "price", "40");
+    expect(await resultOf(site)).toBe("40");
+  });
+
+  test("does not block a wait in a node", async () => {
+    const site = new Site();
+    const flow = new StateGraph({ price: Annotation<unknown>() })
+      .addNode("quote", async (_, ctx) => ({ price: await raceThenWait(ctx) }))
+      .addEdge(START, "quote")
+      .compile({ name: "flow" });
+    await site.deploy({ flow });
+    await site.submit("r", {});
+    await site.signal("r", "price", "40");
+    expect(await resultOf(site)).toEqual({ price: "40" });
+  });
+
+  test("lets a waiting run pause after five minutes, so that a deploy can check it", async () => {
+    const site = await startFlow(raceThenWait);
+    await site.ports.advance(300_000);
+    expect((await site.get("r")).status).toBe("interrupted");
+    expect(await site.findings({ flow: workflow("flow", (_: unknown, ctx) => raceThenWait(ctx)) })).toEqual([
+      "continues 1: same wait",
+    ]);
+  });
+
+  test("is named in the run's log if it has calls of its own, and so keeps a question back", async () => {
     const site = await startFlow(
-      async (ctx) => (await Promise.race([hang(ctx), timer(ctx)])) ?? ctx.interrupt("price?"),
+      async (ctx) => (await Promise.race([ctx.task("all", () => hang(ctx)), timer(ctx)])) ?? ctx.interrupt("price?"),
     );
     await site.ports.advance(60_000);
-    expect(warningsOf(site)).toEqual([expect.stringMatching(/task "ask".*replay-pause-delayed/)]);
+    expect(warningsOf(site)).toEqual([expect.stringMatching(/task "all".*replay-pause-delayed/)]);
+  });
+});
+
+describe("a loser that outlives a pause", () => {
+  /** The task takes 100 seconds, and the run has paused after 40. */
+  async function start(finish: (ctx: NodeRunContext) => unknown = () => "quoted") {
+    const site = new Site();
+    const signals: AbortSignal[] = [];
+    const flow = workflow("flow", async (_: unknown, ctx) => {
+      const asking = ctx.task("ask", async () => {
+        await resolveAfter(ctx, 100_000, signals.push(ctx.signal));
+        return await finish(ctx);
+      });
+      await Promise.race([asking, resolveAfter(ctx, 20_000, undefined)]);
+      await ctx.task("note", () => 1);
+      return ctx.interrupt("wait?") === "yes" ? await asking.catch(String) : "list price";
+    });
+    await site.deploy({ flow });
+    await site.submit("r");
+    await site.ports.advance(37_000);
+    return { site, flow, aborted: () => signals.map((signal) => signal.aborted) };
+  }
+
+  test.each([0, 200_000])("runs once and gives its result, with an answer after %i ms", async (delayMs) => {
+    const { site, aborted } = await start();
+    await site.ports.advance(delayMs);
+    await answer(site, "yes");
+    expect([await resultOf(site), aborted(), await mailOf(site)]).toEqual(["quoted", [false], []]);
+  });
+
+  test("gives its error to another process", async () => {
+    const { site, flow, aborted } = await start(() => Promise.reject(new RangeError("sold out")));
+    await site.ports.advance(200_000);
+    await site.deploy({ flow });
+    await answer(site, "yes");
+    expect([await resultOf(site), aborted()]).toEqual(["RangeError: sold out", [false]]);
+  });
+
+  test("runs again if its worker has closed", async () => {
+    const { site, flow, aborted } = await start();
+    await site.ports.settle(site.app.close({ drainMs: 0 }));
+    await site.deploy({ flow });
+    await answer(site, "yes");
+    expect([await resultOf(site), aborted()]).toEqual(["quoted", [true, false]]);
+  });
+
+  test("stores no fallback for a call that the pause has refused", async () => {
+    const { site } = await start((ctx) => ctx.task("parse", () => "parsed").catch(() => "fallback"));
+    await site.ports.advance(200_000);
+    await answer(site, "yes");
+    expect(await resultOf(site)).toBe("parsed");
+  });
+
+  test.each([
+    ["returns", (site: Site) => answer(site, "no")],
+    ["is cancelled", (site: Site) => site.act(site.run("r").cancel())],
+  ])("is aborted when the run %s", async (_, end) => {
+    const { site, aborted } = await start();
+    await end(site);
+    await site.ports.advance(30_000);
+    expect([aborted(), await mailOf(site)]).toEqual([[true], []]);
   });
 });
 
@@ -222,6 +399,45 @@ describe("the winner of a race with a timer", () => {
   });
 });
 
+test.each([
+  ["rerun", "hangs", "quoted"],
+  ["rerun", "ends late", "quoted"],
+  ["keep", "ends late", "late"],
+] as const)("a retry with siblings %s from a task that has lost to a timer and %s", async (siblings, kind, winner) => {
+  let isDown = true;
+  const site = await startFlow(async (ctx) => {
+    const latencyMs = isDown ? { hangs: dayMs, "ends late": 400 }[kind] : 10;
+    const asking = ctx.task("ask", () => resolveAfter(ctx, latencyMs, "quoted"));
+    const first = await Promise.race([asking, resolveAfter(ctx, 300, "late")]);
+    const told = await ctx.task("tell", () => first);
+    await ctx.task("book", () => resolveAfter(ctx, 500, 0).then(() => isDown && Promise.reject(new Error("down"))));
+    return [first, told];
+  });
+  await expect(resultOf(site)).rejects.toThrow("down");
+  isDown = false;
+  const options = { from: { name: "ask" }, siblings };
+  const { confirm } = await site.act(site.run("r").previewRetry(options));
+  await site.act(site.run("r").retry({ ...options, confirm }));
+  expect(await resultOf(site)).toEqual([winner, winner]);
+});
+
+test.each<[string, (approved: Promise<unknown>, ctx: NodeRunContext) => unknown]>([
+  ["passes the pause on", (approved) => approved],
+  ["has a fallback", (approved) => approved.catch(() => "nobody")],
+  ["has a fallback task", (approved, ctx) => approved.catch(() => ctx.task("default", () => "nobody"))],
+  ["wraps errors", (approved) => approved.catch(() => Promise.reject(new Error("unapproved")))],
+])("a question pauses the run beside a task that awaits an outer signal through a helper and %s", async (_, read) => {
+  const site = await startFlow((ctx) => {
+    const approved = (async () => await ctx.waitForSignal("ok"))();
+    const ask = async () => (await ctx.task("load", () => resolveAfter(ctx, 10, 0))) || ctx.interrupt("size?");
+    return Promise.all([ctx.task("ship", async () => `shipped by ${await read(approved, ctx)}`), ask()]);
+  });
+  await site.ports.advance(60_000);
+  await answer(site, "large");
+  await site.signal("r", "ok", "ada");
+  expect(await resultOf(site)).toEqual(["shipped by ada", "large"]);
+});
+
 test("a task that awaits an outer signal through a helper gets it", async () => {
   const site = await startFlow((ctx) => {
     const approved = (async () => await ctx.waitForSignal("ok"))();
@@ -243,4 +459,45 @@ test.each([
     return await ctx.task("note", () => "noted");
   });
   expect([await resultOf(site), warningsOf(site)]).toEqual(["noted", [expect.stringContaining(named)]]);
+});
+
+test.each<[string, (ctx: NodeRunContext) => Promise<unknown>, (ctx: NodeRunContext) => unknown]>([
+  ["a plain timer", (ctx) => resolveAfter(ctx, 2_000, 0), () => undefined],
+  ["a sleep", (ctx) => ctx.sleep(2_000), () => undefined],
+  ["a task", (ctx) => ctx.task("hedge", () => 0), (ctx) => ctx.sleep(1_000)],
+])(
+  "a replay after a crash waits for a long plain timer beside a hung task that has lost to %s",
+  async (_, win, next) => {
+    let mailCount = 0;
+    const program = async (ctx: NodeRunContext) => {
+      await Promise.race([ctx.task("ask", () => new Promise(() => {})), win(ctx)]);
+      await resolveAfter(ctx, 45_000, 0);
+      await next(ctx);
+      await ctx.task("mail", () => ++mailCount);
+      return await ctx.waitForSignal("ok");
+    };
+    const site = await startFlow(program);
+    await site.ports.advance(50_000);
+    expect(mailCount).toBe(1);
+    await site.ports.settle(site.app.close({ drainMs: 0 }));
+    await site.deploy({ flow: workflow("flow", (_: unknown, ctx) => program(ctx)) });
+    await site.signal("r", "ok", "ada");
+    expect([await resultOf(site), mailCount]).toEqual(["ada", 1]);
+  },
+);
+
+test.each([
+  ["finishes", () => "quoted"],
+  ["fails", () => Promise.reject(new Error("down"))],
+])("a plain timer stays the winner after a crash if its loser %s before the next call", async (_, end) => {
+  const program = async (ctx: NodeRunContext) => {
+    const asking = ctx.task("ask", () => resolveAfter(ctx, 4_000, 0).then(end));
+    const first = await Promise.race([asking, resolveAfter(ctx, 2_000, "late")]);
+    return await resolveAfter(ctx, 8_000, first);
+  };
+  const site = await startFlow(program);
+  await site.ports.advance(6_000);
+  await site.ports.settle(site.app.close({ drainMs: 0 }));
+  await site.deploy({ flow: workflow("flow", (_: unknown, ctx) => program(ctx)) });
+  expect(await resultOf(site)).toBe("late");
 });

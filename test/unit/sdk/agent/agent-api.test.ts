@@ -18,7 +18,7 @@ import {
   tool,
 } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { toIdempotencyUuid } from "../../../../src/run/idempotency-uuid.ts";
+import { toIdempotencyUuid } from "../../../../src/run/derived-ids/idempotency-uuid.ts";
 import type { SupervisedGraph } from "../../../../src/sdk/agent/supervisor/sub-agents.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";

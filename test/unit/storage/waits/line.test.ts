@@ -6,7 +6,12 @@ import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { DocumentStore } from "../../../../src/run/store/document-store-interface.ts";
 import { Line } from "../../../../src/storage/waits/lines/line.ts";
-import { encodeHead, type LineEntry, readHolders } from "../../../../src/storage/waits/lines/line-documents.ts";
+import {
+  encodeEntry,
+  encodeHead,
+  type LineEntry,
+  readHolders,
+} from "../../../../src/storage/waits/lines/line-documents.ts";
 import { listPageKeys } from "../../../../src/storage/waits/lines/write-head.ts";
 import { generator, pickSeeds } from "../../../support/seed.ts";
 
@@ -89,6 +94,18 @@ test.each(pickSeeds(3, 50))("processes that race and fail lose no holder and lea
   await Promise.all(holders.map((released) => first.advance({ released })));
   await openLine(store).advance({ deletesUnusedPages: true });
   expect(await listPageKeys(store, "l")).toEqual([]);
+});
+
+test("a lent permit passes to a child that another process has put in line", async () => {
+  const store = new MemorySaver();
+  const [first, second] = [openLine(store), openLine(store)];
+  const childOf = (id: string): LineEntry => ({ ...arrivalOf(id, 1), key: `inline/l/0p/${id}`, ancestors: ["parent"] });
+  await first.advance({ arrival: arrivalOf("parent", 1) });
+  await second.advance({ arrival: childOf("a") });
+  await store.putDocument(encodeEntry(childOf("b")));
+  await second.advance({ arrival: childOf("b") });
+  await first.advance({ released: "a" });
+  expect(await readHolders(store, "l")).toEqual(["parent", "b"]);
 });
 
 test("a head with all of its holders gets pages at its next hand-over", async () => {

@@ -25,7 +25,7 @@ import {
   reminderDelayMs,
   reminderPrefix,
 } from "../../../../storage/waits/lines/line-documents.ts";
-import { Poller } from "../../../../util/poller.ts";
+import { Poller } from "../../../../util/concurrency/poller.ts";
 import type { RunScope } from "../../recovery/run-scope.ts";
 import { LineRepair } from "./line-repair.ts";
 import type { OpenLines } from "./open-lines.ts";

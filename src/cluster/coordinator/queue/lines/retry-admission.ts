@@ -1,15 +1,16 @@
 /** Returns a retried or resumed run to its key's line. */
 
 import { AgentmaticError } from "../../../../errors.ts";
-import { deriveRunId } from "../../../../run/derive-run-id.ts";
+import { deriveRunId } from "../../../../run/derived-ids/derive-run-id.ts";
 import { isJustWoken } from "../../../../run/lifecycle/pause-transitions.ts";
 import { keyPlaceOf } from "../../../../run/run-places.ts";
 import type { RunRecord } from "../../../../run/run-record.ts";
 import { putIfAbsent } from "../../../../run/store/document-scans-and-updates.ts";
 import { isInLine } from "../../../../run/store/in-line.ts";
-import { isKeyThread, type WorkflowKey } from "../../../../run/workflow-key.ts";
+import type { WorkflowKey } from "../../../../run/workflow-key.ts";
 import { encodeEntry, entryOf, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
 import type { Lines } from "./lines.ts";
+import { sharesKeyThread } from "./shared-key-thread.ts";
 
 /**
  * Reopens an ended run under the rules of its key, and returns once it has its place in the key's line. `reopen` returns undefined if
@@ -74,8 +75,7 @@ async function withReservedKey<T>(lines: Lines, run: RunRecord, reopen: () => Pr
 export async function enterKeyLine({ saver, open }: Lines, run: RunRecord): Promise<void> {
   const { spec, state } = run;
   const place = keyPlaceOf(run);
-  // The runs that release 0.7 left on a key's thread are ordered by that thread.
-  if (!place || !isJustWoken(state) || isInLine(state) || isKeyThread(spec.threadId)) return;
+  if (!place || !isJustWoken(state) || isInLine(state) || sharesKeyThread(run)) return;
   const entry = entryOf(spec, place, state);
   let isUnfinished = true;
   try {

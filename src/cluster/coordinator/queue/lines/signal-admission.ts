@@ -1,10 +1,15 @@
 /**
- * Implements `submit(input, { signal })` (docs/internals/lines.md). A signal for a key's unfinished run carries its submission. If that run
- * succeeds without taking it, the run keeps its key until the submission has been admitted.
+ * Implements `submit(input, { signal })` (docs/internals/lines.md). If the key is free, admission stores the signal and then a new run.
+ * Otherwise the signal joins the key's unfinished run, which may succeed without ever waiting for it. So that it is not lost:
+ *
+ * 1. The sender marks that run with `passesSignals`, stores a receipt, and sends the signal with a copy of its submission.
+ * 2. A marked run that succeeds keeps its key while such a signal is unconsumed.
+ * 3. `passOn` starts a new run from the first signal's submission, copies the signals to it, and deletes the originals.
  */
 
-import { AgentmaticError } from "../../../../errors.ts";
+import { AgentmaticError, invalid } from "../../../../errors.ts";
 import type { Ports } from "../../../../ports.ts";
+import { isDeclaredRunId } from "../../../../run/declared-run-id.ts";
 import { isHaltedRun } from "../../../../run/errors/halting-refusals.ts";
 import { newRunId } from "../../../../run/ids.ts";
 import { addNote } from "../../../../run/lifecycle/state-transitions.ts";
@@ -18,7 +23,12 @@ import { currentGraph, isEnding, noteOf, type RunRecord } from "../../../../run/
 import type { BoundRequest } from "../../../../run/runner-interface.ts";
 import { encodeValue, stringifyTagged } from "../../../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
-import { sendSignal } from "../../../../storage/waits/messages/send-signal.ts";
+import {
+  type OutgoingSignal,
+  repeatsWaitingSignal,
+  sendSignal,
+} from "../../../../storage/waits/messages/send-signal.ts";
+import { chooseReceiver, readReceiverId, receiptKeyOf } from "../../../../storage/waits/messages/signal-receipts.ts";
 import {
   encodeMessage,
   mayPassSignals,
@@ -42,57 +52,100 @@ interface Admission {
   readonly isJoined?: true;
 }
 
+type JoiningSignal = Required<Omit<OutgoingSignal, "threadId" | "runId">>;
+
 /** No later try can admit a submission that has failed with one of these. */
 const permanentCodes = ["InvalidArgument", "AlreadyExists", "NotFound"] as const;
 
+/** Stops the admission of a new run, because a simultaneous repetition has sent the signal to another run. */
+class ReceiverChanged extends Error {}
+
 export class SignalAdmission {
   readonly #host: SignalHost;
-  /** By run ID. */
+  /** The calls of `passOn` that are in progress, by the ID of the succeeded run. */
   readonly #passing: Map<string, Promise<void>> = new Map();
 
   constructor(host: SignalHost) {
     this.#host = host;
   }
 
-  /** Calls `admit` for a request that joins its key, until the request's signal, if it has one, is stored with an unfinished run. */
-  async admit<T extends Admission>(given: BoundRequest, admit: (request: BoundRequest) => Promise<T>): Promise<T> {
+  /** Calls `admit` for a request that joins its key, until the request's signal, if it has one, is stored with a run. */
+  async admit(given: BoundRequest, admit: (request: BoundRequest) => Promise<Admission>): Promise<Admission> {
     const { signal, ...settings }: RunSettings & { readonly signal?: unknown } = decodeSettings(given);
     if (signal === undefined) return await admit(given);
-    checkStartSignal(signal, { hasKey: true, transaction: given.transaction });
-    const { saver, ports, enforcer } = this.#host;
+    const { saver, ports } = this.#host;
     const { threadId, context = {}, within = [], input } = given;
     const { runId = newRunId(ports.ids, threadId, tenantOf(context)) } = given;
+    checkStartSignal(signal, { transaction: given.transaction });
+    if (isDeclaredRunId(runId))
+      throw invalid(
+        "signal",
+        "may have to start a new run, which the workflow's runId option forbids; pass your own runId",
+      );
+    const [name, payload = null] = signal;
     // The payload stays out of the run's record, so that it can be erased by itself.
     const request = { ...given, runId, settings: encodeValue(settings, "context") };
-    const [name, payload = null] = signal;
     const options = { ...ownerOf(context), idempotencyKey: hashJson([runId, stringifyTagged(payload, "signal")], 32) };
     const sendSignals = () => sendSignal(saver, { threadId: runId, name, payload, options }, ports);
     const submission = { ...pickRunOptions(given), threadId, input, context, within, settings: request.settings };
+    const joining = { name, payload, options, submission };
+    const receiptKey = receiptKeyOf(threadId, name, options.idempotencyKey);
     for (;;) {
-      const admitted = await admit({ ...request, sendSignals });
-      const { spec, state } = admitted.record;
+      const knownId = await readReceiverId(saver, receiptKey);
+      const choose = (receiverId: string) => chooseReceiver(saver, receiptKey, knownId, receiverId, ports);
+      const known = knownId === undefined || knownId === runId ? undefined : await saver.getRun(knownId);
+      if (known && (await this.#sendAgain(known, joining))) return { record: known, created: false, isJoined: true };
+      const successor = known && (await saver.getRun(passedRunIdOf(known.spec), { omitInput: true }));
+      if (successor) {
+        await choose(successor.spec.runId);
+        continue;
+      }
+      const startWithSignal = async () => {
+        if (!(await choose(runId))) throw new ReceiverChanged();
+        await sendSignals();
+      };
+      // An earlier try that has chosen to start a run may still store it, so this one must not join another run.
+      const own = { ...request, sendSignals: startWithSignal, ...(knownId === runId && { whenBusy: "hold" as const }) };
+      const admitted = await admit(own).catch((thrown: unknown) => {
+        if (!(thrown instanceof ReceiverChanged)) throw thrown;
+      });
+      if (!admitted) continue;
+      const { record } = admitted;
       if (!admitted.isJoined) {
         if (!admitted.created) await sendSignals();
         return admitted;
       }
-      if (state.status === "succeeded") {
-        // The earlier signals come first.
-        await this.passOn(admitted.record);
-        continue;
-      }
-      // The signal becomes part of the thread, so the caller's rules narrow the thread's.
-      for (const rule of [context.residency, ...within]) await enforcer.checkThread(spec.threadId, rule);
+      // The earlier signals come first.
+      if (record.state.status === "succeeded") await this.passOn(record);
+      else if ((await this.#noteSignal(record)) && (await choose(record.spec.runId)))
+        if (await this.#send(record, joining)) return admitted;
+    }
+  }
+
+  /** Sends a repeated signal to the run that its receipt names. Returns false if that run has ended, and has neither taken nor kept it. */
+  async #sendAgain(run: RunRecord, signal: JoiningSignal): Promise<boolean> {
+    const { saver, enforcer } = this.#host;
+    await enforcer.checkRunReader(run.spec);
+    const isWaiting = await repeatsWaitingSignal(saver, { ...signal, threadId: run.spec.threadId });
+    return isWaiting || (await this.#send(run, signal));
+  }
+
+  /** Returns false if the run has ended without having this signal. */
+  async #send(run: RunRecord, signal: JoiningSignal): Promise<boolean> {
+    const { saver, ports, enforcer } = this.#host;
+    const { threadId, runId } = run.spec;
+    const { context, within = [] } = signal.submission;
+    // The signal becomes part of the thread, so the caller's rules narrow the thread's.
+    for (const rule of [context?.residency, ...within]) await enforcer.checkThread(threadId, rule);
+    try {
       // A halted run has failed, and only its retry can take a signal.
-      const recipient = { threadId: spec.threadId, runId: isHaltedRun(admitted.record) ? undefined : spec.runId };
-      try {
-        if (!(await this.#noteSignal(admitted.record))) continue;
-        await sendSignal(saver, { ...recipient, name, payload, options, submission }, ports);
-        return admitted;
-      } catch (thrown) {
-        const run = await saver.getRun(spec.runId, { omitInput: true });
-        const isOver = !run || (isEnding(run.state.status) && !isHaltedRun(run));
-        if (!isOver || !AgentmaticError.is(thrown, "FailedPrecondition", "NotFound")) throw thrown;
-      }
+      await sendSignal(saver, { ...signal, threadId, runId: isHaltedRun(run) ? undefined : runId }, ports);
+      return true;
+    } catch (thrown) {
+      const current = await saver.getRun(runId, { omitInput: true });
+      const isOver = !current || (isEnding(current.state.status) && !isHaltedRun(current));
+      if (isOver && AgentmaticError.is(thrown, "FailedPrecondition", "NotFound")) return false;
+      throw thrown;
     }
   }
 

@@ -5,10 +5,12 @@ import type { Clock } from "../../../../ports.ts";
 import { keyOf, type Place, priorities, type RunSpec } from "../../../../run/run-record.ts";
 import { storeOf } from "../../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../../run/store/document-scans-and-updates.ts";
-import { type DocumentStore, maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
+import { maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
 import { isThrottle } from "../../../../run/throttle.ts";
+import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 import { entriesOf, queueGroup, readHolders } from "../../../../storage/waits/lines/line-documents.ts";
 import { createLruCache, type LruCache } from "../../../../util/create-lru-cache.ts";
+import { addAncestors } from "./add-ancestors.ts";
 
 interface Count {
   /** The entries, less the free permits. */
@@ -28,11 +30,11 @@ const recountMsPerEntry = 0.1;
 const maxCounts = 1_000;
 
 export class WaitingCounts {
-  readonly #store: DocumentStore;
+  readonly #store: Saver;
   readonly #clock: Clock;
   readonly #counts: LruCache<Count> = createLruCache(maxCounts);
 
-  constructor(store: DocumentStore, clock: Clock) {
+  constructor(store: Saver, clock: Clock) {
     this.#store = store;
     this.#clock = clock;
   }
@@ -48,11 +50,12 @@ export class WaitingCounts {
     submittedBy: string | undefined,
     onPassed: (() => void)[],
   ): Promise<void> {
-    // A holder's child or submission is always accepted. The holder waits for that, so a refusal could block the line for ever.
+    // A child or a submission of a holder, or of its descendants, is always accepted. The holder waits for that admission, so a refusal
+    // could block the line for ever.
     const hasRoom = async (place: Place, prefixes: readonly string[], bound: number) =>
       place.ancestors !== undefined ||
       (await this.#add(place, prefixes, bound, onPassed)) ||
-      (submittedBy !== undefined && (await readHolders(this.#store, place.line)).includes(submittedBy));
+      (submittedBy !== undefined && (await this.#isWithinHolder(submittedBy, place)));
     for (const place of spec.places ?? []) {
       const all = [entriesOf(place.line)];
       const [kind, bound] = isThrottle(place) ? ["throttle of", bounds.throttle] : ["concurrency limit", bounds.line];
@@ -64,6 +67,12 @@ export class WaitingCounts {
           `Queue key "${keyOf(spec)}" has reached its limit of ${bounds.queueKey} waiting runs. Retry later or raise the limit.`,
         );
     }
+  }
+
+  /** Whether the run or one of its ancestors holds a permit of the line. */
+  async #isWithinHolder(runId: string, place: Place): Promise<boolean> {
+    const { ancestors = [] } = await addAncestors(this.#store, { parent: { runId } }, place);
+    return ancestors.length > 0 && (await readHolders(this.#store, place.line)).some((id) => ancestors.includes(id));
   }
 
   async #add(place: Place, prefixes: readonly string[], bound: number, onPassed: (() => void)[]): Promise<boolean> {

@@ -4,8 +4,8 @@ import type { JSONValue } from "@ai-sdk/provider";
 import { isCommand } from "../../../../engine/graph/command.ts";
 import { AgentmaticError } from "../../../../errors.ts";
 import { isPlainObject } from "../../../../run/request/field-validators.ts";
-import { isCredential } from "../../../../util/credential-names.ts";
 import { toSafeMessage } from "../../../../util/safe-error.ts";
+import { isCredential } from "../../../../util/secrets/credential-names.ts";
 
 /** Values nested deeper than this are assumed to be circular. */
 const maxDepth = 100;

@@ -80,6 +80,18 @@ describe.each([
     { id: "1", _id: "1" },
     true,
   ],
+  [
+    "a write in MySQL",
+    () => [instance({ affectedRows: 1, insertId: 7 }), undefined],
+    [{ affectedRows: 1, insertId: 7 }, undefined],
+    false,
+  ],
+  [
+    "an instance in a query's rows",
+    () => instance({ command: "SELECT", rowCount: 1, rows: [{ span: instance({ days: 2 }) }] }),
+    { command: "SELECT", rowCount: 1, rows: [{ span: { days: 2 } }] },
+    true,
+  ],
   ["an envelope as JSON", () => instance({ content: "Hi" }, { toJSON: () => ({ lc: 1 }) }), { content: "Hi" }, true],
 ])("%s", (_, make: () => unknown, expected: unknown, warns) => {
   test.each<[string, Program]>([

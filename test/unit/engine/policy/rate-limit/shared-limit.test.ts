@@ -121,6 +121,31 @@ test.each(smallBursts)(
     }),
 );
 
+test.each([
+  { perMinute: 5, burst: 5 },
+  { perMinute: 50, burst: 4 },
+])("with maxWaitMs: 0, admits a whole burst of $burst, and never more than $perMinute a minute besides", (rate) =>
+  replayable(async (random) => {
+    const sim = new Simulator(random);
+    const cluster = new SimCluster(sim);
+    const members = [addProcess(cluster, "a"), addProcess(cluster, "b")];
+    const policy = { name: "model", requests: rate, maxWaitMs: 0 };
+    const timesMs: number[] = [];
+    const call = ({ limits, documents, ports }: Member) =>
+      void limits.take(policy, documents, ports, { signal: neverAborted }).then(
+        () => timesMs.push(sim.nowMs),
+        () => undefined,
+      );
+    for (let index = 0; index <= rate.burst; index++) sim.after(index * 10, () => call(members[index % 2]!));
+    await sim.run(() => false, 1_000);
+    expect(timesMs).toHaveLength(rate.burst);
+    for (let atMs = 0; atMs < 240_000; atMs += sim.chance(0.02) ? 60_000 : sim.between(0, 500))
+      sim.after(atMs, () => call(sim.pick(members)));
+    await sim.run(() => false, 250_000);
+    expect(rateLimitExcess(timesMs, rate.perMinute, rate.burst)).toBeLessThanOrEqual(1e-6);
+  }),
+);
+
 test("names maxWaitMs when its default rejects a call, and the timeout when that comes first", async () => {
   const { sim, world } = setUp();
   const { limits, documents, ports } = addProcess(world, "p");

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import { initialState } from "../../../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunStatus } from "../../../../../src/run/run-record.ts";
-import { listTimelineTasks } from "../../../../../src/server/runs-service/operations/read-tasks.ts";
+import { listTimelineTasks } from "../../../../../src/server/runs-service/operations/tasks/read-tasks.ts";
 import type { TaskWrites } from "../../../../../src/storage/checkpoint/saver.ts";
 
 const fixture = new URL("../../../../fixtures/task-reports.json", import.meta.url);
