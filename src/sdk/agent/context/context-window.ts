@@ -22,7 +22,13 @@ import {
   proposeOmissions,
 } from "./omit-rejected-content.ts";
 import { type GenerateText, summarizeMessages, summaryMessages } from "./summarize-messages.ts";
-import { charsPerToken, countMessagesToSkip, noteSkippedCalls, skipMessages } from "./trim-messages.ts";
+import {
+  charsPerToken,
+  countMessagesToSkip,
+  createKeptFilter,
+  noteSkippedCalls,
+  skipMessages,
+} from "./trim-messages.ts";
 
 interface PromptSource {
   readonly modelId: string;
@@ -172,7 +178,10 @@ export class ContextWindow {
   /** Lowers the tool output limit until the latest results, which cannot be trimmed away, fit in `maxTokens`. */
   #limitToolResults(maxTokens: number): void {
     const messages = this.#source.messages.filter(({ isSteering }) => !isSteering);
-    const latest = messages.slice(messages.findLastIndex(({ role }) => role !== "tool") + 1);
+    const [lastCall, isKept] = [messages.findLastIndex(({ role }) => role !== "tool"), createKeptFilter(messages)];
+    const latest = messages.filter(
+      (message, index) => index > lastCall || (message.backgroundResult && isKept(message, index)),
+    );
     const tokensAt = (chars: number) => this.#countTokens(latest.map((message) => limitToolOutput(message, chars)));
     let maxChars = maxTokens * charsPerToken;
     while (maxChars > minToolOutputChars && tokensAt(maxChars) > maxTokens) maxChars *= 0.75;

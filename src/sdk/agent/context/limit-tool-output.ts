@@ -2,8 +2,14 @@
 import type { LanguageModelV4ToolResultOutput as Output } from "@ai-sdk/provider";
 import type { AgentMessage } from "../messages.ts";
 
-/** Limits the text of each result in a tool message. Oversized JSON becomes text, because it is no longer valid. */
+/** Limits the text of each result in a tool message, or of a background result. Oversized JSON becomes text, because it is no longer valid. */
 export function limitToolOutput(message: AgentMessage, maxChars: number): AgentMessage {
+  if (message.role === "user" && message.backgroundResult) {
+    const content = message.content.map((part) =>
+      part.type === "text" ? { ...part, text: truncateMiddle(part.text, maxChars) } : part,
+    );
+    return { ...message, content };
+  }
   if (message.role !== "tool") return message;
   const content = message.content.map((part) =>
     part.type === "tool-result" ? { ...part, output: limitOutput(part.output, maxChars) } : part,

@@ -2,6 +2,7 @@
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import { type AgentMessage, getToolCalls, type PromptEdits } from "../messages.ts";
 import { hasFiles, listFiles, omittedFileNote, replaceFiles } from "../model/files/message-files.ts";
+import { findInputStart } from "./trim-messages.ts";
 
 const omittedNote = "[Content omitted because the model provider rejected it]";
 const omittedResultNote = "[The tool ran, but the model provider rejected its result. Do not repeat the call.]";
@@ -53,16 +54,16 @@ function omitOutput({ type }: LanguageModelV4ToolResultOutput): LanguageModelV4T
 /** Returns the messages of earlier turns that have a file which the provider must fetch. */
 export function findEarlierFileUrls(messages: readonly AgentMessage[]): readonly AgentMessage[] {
   return messages
-    .slice(0, lastUserIndex(messages))
+    .slice(0, findLatestInput(messages))
     .filter((message) =>
       listFiles(message).some(({ data }) => data.type === "url" && !String(data.url).startsWith("data:")),
     );
 }
 
-/** Returns the messages before the latest user message that the model never answered, such as those of a failed turn. */
+/** Returns the messages before the latest input that the model never answered, such as those of a failed turn. */
 export function findUnanswered(messages: readonly AgentMessage[]): readonly AgentMessage[] {
   const start = messages.findLastIndex(({ role }) => role === "assistant") + 1;
-  return messages.slice(start, lastUserIndex(messages));
+  return messages.slice(start, findLatestInput(messages));
 }
 
 /**
@@ -70,7 +71,7 @@ export function findUnanswered(messages: readonly AgentMessage[]): readonly Agen
  * they rejected. The current turn is never edited, so that its sender gets the error.
  */
 export function proposeOmissions(messages: readonly AgentMessage[], edits: PromptEdits): PromptEdits[] {
-  const earlier = messages.slice(0, lastUserIndex(messages));
+  const earlier = messages.slice(0, findLatestInput(messages));
   const unanswered = findUnanswered(messages);
   const lastAnswer = unanswered.length > 0 ? earlier.filter(({ role }) => role === "assistant").slice(-1) : [];
   const omit = (files: readonly AgentMessage[], content: readonly AgentMessage[]): PromptEdits => ({
@@ -97,9 +98,7 @@ export function addIds(ids: readonly string[] | undefined, messages: readonly Ag
   return [...new Set([...(ids ?? []), ...messages.flatMap(({ id }) => id ?? [])])];
 }
 
-function lastUserIndex(messages: readonly AgentMessage[]): number {
-  return Math.max(
-    0,
-    messages.findLastIndex(({ role }) => role === "user"),
-  );
+function findLatestInput(messages: readonly AgentMessage[]): number {
+  const last = messages.findLastIndex(({ role }) => role === "user");
+  return Math.max(0, findInputStart(messages, last));
 }

@@ -21,24 +21,47 @@ export function countMessagesToSkip(
   maxTokens: number,
   countTokens: (message: AgentMessage) => number,
 ): number {
-  const question = messages.findLastIndex(startsTurn);
-  const isKept = ({ role }: AgentMessage, index: number) => role === "user" && index >= question;
+  const [question, turn] = [messages.findLastIndex(startsRequest), messages.findLastIndex(startsTurn)];
+  const isKept = createKeptFilter(messages);
+  const mayCutAt = (message: AgentMessage, index: number) => {
+    if (message.backgroundResult) return index > question && index === findInputStart(messages, index);
+    return startsTurn(message) || (message.role === "assistant" && index > turn + 1);
+  };
   let tokens = messages.filter(isKept).reduce((sum, message) => sum + countTokens(message), 0);
   let start: number | undefined;
   for (let index = messages.length - 1; index >= 0; index--) {
     const message = messages[index]!;
     if (!isKept(message, index)) tokens += countTokens(message);
     if (tokens > maxTokens && start !== undefined) return start;
-    if (startsTurn(message) || (message.role === "assistant" && index > question + 1)) start = index;
+    if (mayCutAt(message, index)) start = index;
   }
   return 0;
 }
 
-/** Skips leading messages. A cut inside a turn keeps the user message that started the turn, and those that steered it. */
+/** Skips leading messages, except those that the turn at the cut works on. */
 export function skipMessages(messages: readonly AgentMessage[], count: number): readonly AgentMessage[] {
   if (count === 0) return messages;
-  const question = messages.findLastIndex((message, index) => startsTurn(message) && index <= count);
-  return messages.filter(({ role }, index) => index >= count || (role === "user" && index >= question));
+  const isKept = createKeptFilter(messages.slice(0, count + 1));
+  return messages.filter((message, index) => index >= count || isKept(message, index));
+}
+
+/** Selects what the last turn works on: the user's message, those that have steered it, and the latest background results. */
+export function createKeptFilter(messages: readonly AgentMessage[]): (message: AgentMessage, index: number) => boolean {
+  const question = messages.findLastIndex(startsRequest);
+  const results = findInputStart(messages, messages.findLastIndex(startsTurn));
+  return ({ role, backgroundResult }, index) => role === "user" && index >= (backgroundResult ? results : question);
+}
+
+/** Returns the first of the user messages that reach the model together with the one at `index`, such as the question before a result. */
+export function findInputStart(messages: readonly AgentMessage[], index: number): number {
+  let start = index;
+  while (messages[start - 1]?.role === "user" && !startsRequest(messages[start]!)) start--;
+  return start;
+}
+
+/** A background result starts a turn too, but that turn still serves the user's last message. */
+function startsRequest(message: AgentMessage): boolean {
+  return startsTurn(message) && !message.backgroundResult;
 }
 
 /** Adds a note on the tool calls that were skipped, because a model that does not know of a call makes it again. */

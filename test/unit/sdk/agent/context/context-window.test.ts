@@ -3,6 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import {
   Agent,
+  type AgentMessage,
   MemorySaver,
   type MessageInput,
   type ReactAgentOptions,
@@ -111,6 +112,36 @@ test("trimming within a long turn keeps the user's question", async () => {
     .contextWindow({ maxTokens: 5, countTokens: () => 1 });
   await agent.build().invoke("Go");
   expect(llm.calls[4]?.prompt.map(({ role }) => role)).toEqual(["user", "assistant", "tool"]);
+});
+
+describe("with the results of background tasks,", () => {
+  const resultOf = (runId: string, text: string = runId): MessageInput => ({
+    role: "user",
+    content: [{ type: "text", text }],
+    backgroundResult: { runId, toolName: "research", toolCallId: runId, status: "succeeded" },
+  });
+
+  test("trimming keeps the user's message and the latest results, and drops earlier results", async () => {
+    const { say, prompts } = chat({ contextWindow: { maxTokens: 5, countTokens: () => 1 } });
+    const readTexts = () => JSON.parse(prompts.at(-1)!).map(({ content }: AgentMessage) => Object(content[0]).text);
+    await say("Earlier");
+    await say("Question", resultOf("A"), resultOf("B"));
+    expect(readTexts()).toEqual(["Question", "A", "B"]);
+    await say(resultOf("C"), resultOf("D"));
+    expect(readTexts()).toEqual(["Question", "C", "D"]);
+    await say("Next");
+    expect(readTexts()).toEqual(["Next"]);
+  });
+
+  test.each<[string, Partial<ReactAgentOptions>]>([
+    ["a token budget", { contextWindow: { maxTokens: 2_000 } }],
+    ["a rejection", {}],
+  ])("%s shortens the results instead of dropping the user's message", async (_cause, options) => {
+    const { say, prompts } = chat(options, windowOf(9_000));
+    const question = "Why? ".repeat(700);
+    await say(question, ...["A", "B", "C"].map((id) => resultOf(id, `Result ${id}`.padEnd(2_500, "."))));
+    expect(prompts.at(-1)).toMatch(/(Why\? ){700}.*Result A.*Result B.*Result C/);
+  });
 });
 
 test("a full window is halved, so that most prompts start with the previous one, until its size changes", async () => {
