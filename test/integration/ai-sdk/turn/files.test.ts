@@ -164,6 +164,22 @@ describe("files", () => {
     expect(await store.listDocuments({ prefix: "turnfile/", limit: 10 })).toEqual([]);
   });
 
+  it("do not keep a repeated runId from finding its turn after another file has expired", async () => {
+    const [store, body] = [new MemorySaver(), vi.fn(lengthOf)];
+    const { answer } = await startApp(body, {}, { store });
+    const input = { file: second, history: Array.from({ length: 30 }, () => randomText(1_000)) };
+    const repeated = { ...ann, runId: "run" };
+    await answer({ file: first }, ann);
+    await answer(input, repeated);
+    const clock = { ...systemPorts.clock, wallMs: () => Date.now() + 60_000 };
+    expect(await new RunExpiry(store, { ttlMs: 1_000, ports: { ...systemPorts, clock } }).sweep()).toBe(1);
+    const pieces = await listPieces(store);
+    expect(await answer(input, repeated)).toBe(second.length);
+    await expect(answer({ ...input, file: first }, repeated)).rejects.toEqual(errorWith("AlreadyExists"));
+    await expect(answer(input, { ...repeated, user: "ben" })).rejects.toEqual(errorWith("AlreadyExists"));
+    expect([body.mock.calls.length, await listPieces(store)]).toEqual([2, pieces]);
+  });
+
   it.each(["before", "after"])(
     "survive a deletion that misses their reuse, and ends %s the turn is accepted",
     async (when) => {
