@@ -221,6 +221,21 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
     expect(await readMarks()).toEqual([undefined, { stopped: true }, undefined, undefined]);
   });
 
+  it("marks only the last answer of a steered run as stopped", async () => {
+    const t = await setUp([toolCall("look"), toolCall("pay"), "Hello."], "in process", { whenBusy: "steer" });
+    await t.say("Go", "tool-look");
+    await t.say("Cheap");
+    t.release();
+    await eventually(t.stored).toContain("tool-pay: approval-requested");
+    await t.settle();
+    await t.stop();
+    const readMarks = async () => (await TestChat.load(t.handler)).messages.map(({ metadata }) => metadata);
+    const marks = [undefined, undefined, undefined, { stopped: true }];
+    expect(await readMarks()).toEqual(marks);
+    await (await TestChat.load(t.handler)).sendMessage({ text: "Hi" });
+    expect(await readMarks()).toEqual([...marks, undefined, undefined]);
+  });
+
   it("discards stopped text on request", async () => {
     const t = await setUp(["One and [pause] two"], "in process", { keepStoppedText: false });
     await t.say("Go", "One");
