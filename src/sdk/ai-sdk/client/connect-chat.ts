@@ -120,10 +120,13 @@ export async function connectChat<Class extends new (init: never) => Connectable
   };
   const connection: Connection = { chat, transport, tracker, load };
   const { onError } = init as { readonly onError?: (error: Error) => void };
+  const discardPost = (messageId: string) => discard(connection, messageId);
   // It rejects only when the signal aborts.
-  watchHistory({ ...connection, first, pollMs, maxPollMs, signal, onError }).catch(() => undefined);
+  watchHistory({ ...connection, first, pollMs, maxPollMs, signal, onError, discard: discardPost }).catch(
+    () => undefined,
+  );
   return Object.assign(chat as InstanceType<Class>, {
     resend: async (messageId: string) => await (await resend(connection, messageId)).answering,
-    discard: (messageId: string) => discard(connection, messageId),
+    discard: discardPost,
   });
 }

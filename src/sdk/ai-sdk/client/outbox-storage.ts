@@ -26,6 +26,8 @@ const maxAgeMs = 30 * 24 * 3_600_000;
 export class OutboxStorage {
   readonly #storage: WebStorage;
   readonly #prefix: string;
+  /** The messages that this tab knows to have been stored. */
+  readonly #storedIds: Set<string> = new Set();
 
   constructor(storage: WebStorage, api: string, chatId: string, viewer: string) {
     this.#storage = storage;
@@ -41,6 +43,7 @@ export class OutboxStorage {
       if (!post || systemPorts.clock.wallMs() - post.savedAtMs > maxAgeMs) this.#storage.removeItem(key);
       else if (key.startsWith(this.#prefix)) posts.push(post);
     }
+    for (const { message } of posts) this.#storedIds.add(message.id);
     return posts.sort((a, b) => a.savedAtMs - b.savedAtMs);
   }
 
@@ -49,13 +52,20 @@ export class OutboxStorage {
     const savedAtMs = this.#read(key)?.savedAtMs ?? systemPorts.clock.wallMs();
     try {
       this.#storage.setItem(key, JSON.stringify({ message, body, savedAtMs } satisfies StoredPost));
+      this.#storedIds.add(message.id);
     } catch {
       // The storage is full, for example because of an attachment. The page still has the post in memory.
     }
   }
 
   delete(messageId: string): void {
+    this.#storedIds.delete(messageId);
     this.#storage.removeItem(this.#prefix + messageId);
+  }
+
+  /** Lists the posts that another tab has discarded or delivered. */
+  listDeletedElsewhere(): string[] {
+    return [...this.#storedIds].filter((id) => !this.#read(this.#prefix + id));
   }
 
   #read(key: string): StoredPost | undefined {

@@ -83,6 +83,10 @@ export class SyncTracker {
     return [...this.state.outbox].filter(([, { message }]) => message.role !== "user").map(([id]) => id);
   }
 
+  listDeletedElsewhere(): string[] {
+    return this.#storage?.listDeletedElsewhere() ?? [];
+  }
+
   recordAcceptance(messageId: string): void {
     this.#update({ outbox: this.#delete([messageId]), failure: undefined, isPending: true });
   }

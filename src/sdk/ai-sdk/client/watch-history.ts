@@ -37,10 +37,11 @@ interface Watch extends Connection {
   readonly maxPollMs: number;
   readonly signal: AbortSignal;
   readonly onError: ((error: Error) => void) | undefined;
+  readonly discard: (messageId: string) => void;
 }
 
 export async function watchHistory(watch: Watch): Promise<never> {
-  const { chat, transport, tracker, load, first, pollMs, maxPollMs, signal, onError } = watch;
+  const { chat, transport, tracker, load, first, pollMs, maxPollMs, signal, onError, discard } = watch;
   const schedule = new PollSchedule(pollMs, maxPollMs, first);
   const { timers, random } = systemPorts;
   const backoff = { initialMs: pollMs, maxMs: Math.max(pollMs, maxBackoffMs) };
@@ -49,6 +50,8 @@ export async function watchHistory(watch: Watch): Promise<never> {
   let lastUpdate = JSON.stringify(first);
   if (first.isAnswering ?? true) await chat.resumeStream();
   for (let failures = 0; ; ) {
+    // This follows the poll, so that a message which another tab has resent does not vanish in between.
+    if (isIdle(chat, transport)) for (const id of tracker.listDeletedElsewhere()) discard(id);
     await sleep(timers, failures === 0 ? pollMs : backoffDelayMs(backoff, failures, random), signal);
     const { requestCount } = transport;
     const isPaused = !isIdle(chat, transport) || isHidden();

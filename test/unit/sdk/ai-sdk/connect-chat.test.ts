@@ -376,6 +376,15 @@ describe("the stored outbox", () => {
     expect(browser.items.size).toBe(0);
   });
 
+  test("loses a post in every tab once one has discarded it, even while they are offline", async () => {
+    const browser = createBrowser();
+    const page = await browser.openWithUnsent("hi");
+    const other = await browser.open();
+    browser.session.refuses = "GET";
+    other.chat.discard(page.id);
+    await expect.poll(() => [page.chat.messages, page.sync.outbox.size]).toEqual([[], 0]);
+  });
+
   test("is neither shown to another user nor sent as theirs", async () => {
     const browser = createBrowser();
     const page = await browser.openWithUnsent("private");
