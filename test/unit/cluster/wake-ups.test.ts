@@ -198,6 +198,38 @@ test.each(["arrives late", "is lost with its worker"])(
   },
 );
 
+test("a run that pauses after its hand-off wakes, although a worker appears while its record is read", async () => {
+  const { cluster, serve, hooks, reaches } = setup(async (ctx) => {
+    await ctx.task("work", () => sleep(ctx.ports.timers, 1_000));
+    return await ctx.waitForSignal("go");
+  });
+  const { proc } = await cluster.addWorker("w0");
+  const { coordinator, runs } = serve();
+  await cluster.settle(coordinator.start(cluster.request()));
+  await cluster.advance(500);
+  proc.pause();
+  expect(await reaches("queued")).toBe(true);
+  cluster.world.unreachable.add("w0");
+  for (const link of cluster.world.links) link.cut();
+  // No other worker has claimed the thread, so the first one can still store its pause.
+  proc.resume();
+  expect(await reaches("interrupted")).toBe(true);
+  hooks.after = (method) => {
+    if (method !== "getRun" || cluster.runState()?.woken === undefined) return;
+    hooks.after = () => undefined;
+    cluster.world.unreachable.clear();
+    // The response arrives as soon as the worker gets a dispatch, which would be that of the handed-off attempt.
+    const dispatched = Promise.withResolvers<void>();
+    cluster.world.onCall = (caller, call) => void (caller === proc && call === "getRun" && dispatched.resolve());
+    cluster.sim.activeStoreCalls--;
+    return Promise.race([dispatched.promise, cluster.sim.sleep(5_000)]).then(() => cluster.sim.activeStoreCalls++);
+  };
+
+  await cluster.settle(runs.api.signal({ threadId: "t", name: "go" }));
+
+  expect(await reaches("succeeded")).toBe(true);
+});
+
 test("a listener that subscribes at the wake-up gets the attempt's first events", async () => {
   const { cluster, serve, reaches } = setup((ctx) => nap(ctx).then(() => ctx.stream("awake")));
   await cluster.addWorker("w0");
