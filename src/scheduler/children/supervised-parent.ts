@@ -181,11 +181,15 @@ export class SupervisedParent {
       .map((child) => ({ ...child }));
     const run = candidates.length > 0 && (await saver.getRun(this.#parent.runId));
     if (!run || keepsChildren(run)) return;
-    const { status, outcome } = run.state;
-    if (!canRetry(status) || (isHaltingError(outcome?.error) && (await this.#isCurrentWork()))) return;
-    const stoppedAt = candidates.some(({ start }) => start.detached)
-      ? await saver.get(this.#parent.threadId, "", outcome?.checkpointId || undefined)
-      : undefined;
+    const { status, outcome, cancelRequested } = run.state;
+    // The parent's cleanup would cancel the children first, but it needs a slot, and they may have them all.
+    const awaitsCleanup = status === "queued" && cancelRequested;
+    const hasStopped = canRetry(status) && !(isHaltingError(outcome?.error) && (await this.#isCurrentWork()));
+    if (!hasStopped && !awaitsCleanup) return;
+    const stoppedAt =
+      hasStopped && candidates.some(({ start }) => start.detached)
+        ? await saver.get(this.#parent.threadId, "", outcome?.checkpointId || undefined)
+        : undefined;
     const attached = candidates.filter(({ start }) => !start.detached || isHandleLost(start, stoppedAt));
     if (attached.length > 0)
       await log.append(attached.map((child) => ({ type: "cancel", ...currentTry(child), cause: "cascade" })));

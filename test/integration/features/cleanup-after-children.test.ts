@@ -66,3 +66,29 @@ test("a replica that closes while a cleanup handler waits for children leaves th
   expect(afterLastWrite()).toEqual(expected);
   expect(await ports.settle(second.graphs.parent.run(run.id).get())).toMatchObject({ status: "failed" });
 });
+
+test.each(["paused", "keyed", "queued"])(
+  "a %s parent's cancellation stops a child that has the only slot",
+  async (how) => {
+    const { ports, start } = createDeployment();
+    const events: string[] = [];
+    const child = workflow("child", (_: 0, ctx) =>
+      ctx.task("work", () => sleep(ports.timers, hour, ctx.signal).finally(() => events.push("child stopped"))),
+    );
+    const parent = workflow(
+      { name: "parent", cleanup: () => events.push("parent cleaned"), ...(how === "keyed" && { key: () => "all" }) },
+      async (_: 0, ctx) => {
+        await ctx.startChild(child, 0);
+        await ctx.waitForSignal("next");
+      },
+    );
+    const app = await start({ parent, child }, { slots: 1 });
+    const run = await ports.settle(app.graphs.parent.submit(0));
+    await ports.advance(1_000);
+    if (how === "queued") await ports.settle(run.signal("next"));
+    await ports.advance(1_000);
+    await ports.settle(run.cancel());
+    await ports.advance(1_000);
+    expect([(await run.get()).status, events]).toEqual(["cancelled", ["child stopped", "parent cleaned"]]);
+  },
+);
