@@ -1,9 +1,12 @@
 /** An app's `taskDefaults`, `mapError`, and rate limits in a workflow that wakes. */
 
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
+import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { Annotation, START, StateGraph, workflow } from "../../../src/mod.ts";
+import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -40,6 +43,37 @@ describe("an app's taskDefaults", () => {
     for (const exported of [{ app }, { flaky, app }, { graphs: app.graphs }])
       expect(collectPlans(exported)).toMatchObject([{ appTaskDefaults: { retry: [retryPolicy] } }]);
     expect(collectPlans({ flaky })[0]).toBe(flaky.plan);
+  });
+
+  it("keep a workflow's runs from a worker that lacks them, unless it has all of those options itself", async () => {
+    const { start, ports, openStore, warnings } = createDeployment();
+    const graphs = { flaky: defineFlaky("flaky"), own: defineFlaky("own", { taskDefaults: { retryPolicy } }) };
+    const workers = new Map<string, Worker>();
+    const addWorker = async (address: string, exported: Record<string, unknown>) => {
+      const worker = new Worker({ graphs: collectPlans(exported), saver: openStore(), ports });
+      onTestFinished(() => worker.close());
+      await worker.start();
+      workers.set(address, worker);
+    };
+    const transport: Dialer = {
+      dial: (address) => ({
+        describe: (signal) => workers.get(address)!.endpoint.describe(signal),
+        link: (inbound, signal) => workers.get(address)!.endpoint.link(inbound, signal),
+        execute: (run, signal) => workers.get(address)!.endpoint.execute(run, signal),
+        close: async () => {},
+      }),
+    };
+    await addWorker("old", graphs);
+    const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: ["old", "new"], transport });
+    const app = await start(graphs, { cluster, taskDefaults: { retryPolicy } });
+    expect(await ports.settle(app.graphs.own.submit(2).then((run) => run.result()))).toBe(3);
+    const run = await ports.settle(app.graphs.flaky.submit(2));
+    await ports.advance(1_000);
+    const waiting = { reason: "no-worker", message: expect.stringContaining("taskDefaults") };
+    expect(await app.runs.get(run.id)).toMatchObject({ status: "queued", waiting });
+    expect(warnings).toContain("Run is waiting for a worker");
+    await addWorker("new", { app });
+    expect(await ports.settle(run.result())).toBe(3);
   });
 
   it("are validated", () => {
