@@ -15,8 +15,8 @@ const uninstalled = event("uninstalled", z.object({}));
 const paged = event("paged", page);
 
 async function deploy(next: (data: Page, ctx: WorkflowContext, relay: Workflow<Page, unknown>) => Promise<unknown>) {
-  // `previewRepairs` looks for runs that have just ended by the real clock, so the virtual one must not be behind it.
-  const deployment = createDeployment(undefined, new Date(Date.now() + 3_600_000));
+  // The caller of `previewRepairs` has the real clock, which is thus ahead of the server's.
+  const deployment = createDeployment(undefined, new Date(Date.now() - 3_600_000));
   const { ports } = deployment;
   const [fetched, reported] = [[] as string[], [] as string[]];
   const sync: Workflow<Page, unknown> = workflow(

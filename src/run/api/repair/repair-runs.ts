@@ -6,7 +6,7 @@ import { withMiddleware } from "../middleware.ts";
 import { checkRepairOptions } from "../repair-api.ts";
 import type { RunsApi, RunView } from "../runs-api.ts";
 import type { SearchRunsRequest } from "../thread-search-and-store-api.ts";
-import { findSuccessors } from "./find-successors.ts";
+import { type FoundRuns, findSuccessors } from "./find-successors.ts";
 import {
   applyRepairPlan,
   planRepairs,
@@ -82,13 +82,13 @@ export async function previewRepairs(
   const api = withMiddleware(runs, {});
   const { errorCodes, statuses = defaultStatuses(options.action, where), ...filters } = where;
   const searchedAtMs = systemPorts.clock.wallMs();
-  const found = (await searchAll(api, { ...filters, statuses }, progress)).filter(
+  const found = (await searchAll(api, { ...filters, statuses }, progress)).runs.filter(
     (run) => !errorCodes || errorCodes.some((code) => code === run.error?.code),
   );
   // A large store without an index refuses a search for ended runs.
   const findEnded = (changes: SearchRunsRequest) =>
     searchAll(api, { ...filters, ...changes }, progress).catch((thrown: unknown) =>
-      AgentmaticError.is(thrown, "FailedPrecondition") ? [] : Promise.reject(thrown),
+      AgentmaticError.is(thrown, "FailedPrecondition") ? { runs: [] } : Promise.reject(thrown),
     );
   const hasSuccessors = options.action === "cancel" && !errorCodes;
   const successors = hasSuccessors && (await findSuccessors({ ...filters, statuses }, searchedAtMs, findEnded));
@@ -109,15 +109,17 @@ async function searchAll(
   api: Required<RunsApi>,
   search: SearchRunsRequest,
   { signal }: RepairProgress,
-): Promise<RunView[]> {
+): Promise<FoundRuns<RunView>> {
   const found = new Map<string, RunView>();
+  let searchedAtMs: number | undefined;
   let after: string | undefined;
   do {
     const page = await api.searchRuns({ ...search, after, limit: pageSize }, signal);
     for (const run of page.runs) found.set(run.runId, run);
+    searchedAtMs ??= page.searchedAtMs;
     after = page.next;
   } while (after !== undefined);
-  return [...found.values()];
+  return { runs: [...found.values()], searchedAtMs };
 }
 
 /**

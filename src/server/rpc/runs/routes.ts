@@ -117,7 +117,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...(user !== undefined && { user }),
         ...(waitingFor.length > 0 && { waitingFor: waitingFor as WaitReason[] }),
       });
-      return { runs: page.runs.map(runToWire), next: page.next ?? "" };
+      return { runs: page.runs.map(runToWire), next: page.next ?? "", searchedAtMs: page.searchedAtMs };
     }),
     getStats: unary(async ({ graph, tenant, sinceMs, untilMs, intervals }, { runs }) =>
       statsToWire(await runs.getStats({ graph, tenant, sinceMs, untilMs, intervals })),
