@@ -1,6 +1,7 @@
 /** RPC clients that use `fetch` instead of sockets, for browsers and edge runtimes. */
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
+import { announceWaits } from "../../src/engine/graph/nodes/remote-wait.ts";
 import { invalid } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
@@ -32,10 +33,10 @@ export interface FetchOptions {
 export function connectRuns(url: string | readonly string[], options: FetchOptions = {}): Required<RunsApi> {
   const createClient = (field: string, baseUrl: string) =>
     retryOnTokenExpiry(runClient(createTransport(field, baseUrl, options)));
-  if (typeof url === "string") return createFailoverRuns(createClient("url", url), systemPorts);
+  if (typeof url === "string") return announceWaits(createFailoverRuns(createClient("url", url), systemPorts));
   if (url.length === 0) throw invalid("url", "must list at least one URL");
   const clients = url.map((baseUrl, index) => createClient(`url[${index}]`, baseUrl));
-  return createFailoverRuns(clients, systemPorts);
+  return announceWaits(createFailoverRuns(clients, systemPorts));
 }
 
 /**

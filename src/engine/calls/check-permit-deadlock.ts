@@ -3,7 +3,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Owned } from "../../run/owner.ts";
 import { findPreview } from "../../run/preview.ts";
-import { limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
+import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
+import { keyPlaceOf, limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type Place } from "../../run/run-record.ts";
 import { isThrottle } from "../../run/throttle.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
@@ -11,8 +12,10 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import type { Plan } from "../graph/execution-plan.ts";
+import { currentContextOrNone } from "../graph/nodes/node-context.ts";
+import type { RemoteWait } from "../graph/nodes/remote-wait.ts";
 import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
-import { lendPermit } from "./lend-permit.ts";
+import { lendPermit, lendPermitToRemoteRun } from "./lend-permit.ts";
 import type { TaskContext } from "./task-context.ts";
 
 type NeededPermit = Pick<Place, "line" | "name" | "limit" | "isKey" | "ancestors" | "releasesAtWaits">;
@@ -50,6 +53,27 @@ export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan)
   }
   for (const permit of permits) await checkPermit(caller, permit, spec.runId);
   await lendPermit(saver, runId);
+}
+
+/**
+ * Like `checkMayAwaitRun`, for a wait through a server. It refuses only a wait behind the caller's key, and lends even the last permit of
+ * a limit, because a call such as `invoke` names its run before that is stored.
+ */
+export async function checkMayAwaitRemoteRun(wait: RemoteWait): Promise<void> {
+  const caller = currentContextOrNone() as TaskContext;
+  if (!caller.isOver) await withoutAmbientRun(() => checkRemoteWait(caller, wait));
+}
+
+async function checkRemoteWait(caller: TaskContext, wait: RemoteWait): Promise<void> {
+  lendPermitToRemoteRun(caller, wait);
+  // The ID may belong to another store, and be invalid in this one.
+  const stored = await caller.host!.saver.getRun(wait.runId, { omitInput: true }).catch((thrown: unknown) => {
+    if (AgentmaticError.from(thrown).retryable) throw thrown;
+    return undefined;
+  });
+  if (stored?.state.status !== "queued" || stored.state.cancelRequested) return;
+  const key = keyPlaceOf(stored);
+  if (key && (await wait.isSameRun(stored.spec))) await checkPermit(caller, key, wait.runId);
 }
 
 async function findLimit(

@@ -1,6 +1,9 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, test } from "vitest";
-import { type JobOptions, workflow } from "../../../src/mod.ts";
+import { connectRuns } from "../../../adapters/edge/mod.ts";
+import { type JobOptions, type WorkflowContext, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { createDeployment } from "./job-apps.ts";
 
 interface Job {
@@ -141,3 +144,89 @@ test.each([{ limit: 2 }, { limit: 2, releaseWhileWaiting: true }, { limit: 2, ke
   "a run with a lent permit of %j lends it on",
   (concurrency) => crawl("invoke", 3, concurrency),
 );
+
+/** Connects to an app's handler, which cannot see the async context of the calling task. */
+async function connectTo(app: Pick<App, "handler">, name: string) {
+  const [handler, outsideTasks] = [app.handler({ access: "open" }), AsyncLocalStorage.snapshot()];
+  const fetch = (url: string | Request, init?: RequestInit) => outsideTasks(() => handler(new Request(url, init)));
+  const url = "http://localhost";
+  const [graph, runs] = [await connectGraph(name, { url, fetch }), connectRuns(url, { fetch })];
+  await runs.workers();
+  const drain = async (items: AsyncIterable<unknown>) => {
+    for await (const _ of items);
+  };
+  const input = {} as never;
+  return {
+    invoke: (runId: string) => graph.invoke(input, { threadId: runId }),
+    stream: (runId: string) => drain(graph.stream(input, { threadId: runId })),
+    result: async (runId: string) => (await graph.submit(input, { runId })).result(),
+    watch: async (runId: string) => drain((await graph.submit(input, { runId })).watch()),
+    "runs.wait": async (runId: string) => runs.wait((await graph.submit(input, { runId })).id),
+    "runs.join": async (runId: string) => drain(runs.join((await graph.submit(input, { runId })).id)),
+  };
+}
+
+type RemoteWait = keyof Awaited<ReturnType<typeof connectTo>>;
+
+/** The run "outer" waits through a server for a run of its own workflow. Returns what became of that wait. */
+async function waitRemotely(options: JobOptions<object>, how: RemoteWait, store: "same" | "other" = "same") {
+  const { ports, start } = createDeployment();
+  const awaitedId = store === "same" ? "awaited" : "outer";
+  const job = workflow({ name: "job", ...options }, async ({ waits }: { readonly waits?: true }, ctx) => {
+    const wait = (): Promise<unknown> => remote[how](awaitedId);
+    const outcome = () =>
+      wait().then(
+        () => "allowed",
+        (thrown) => String(thrown.details?.reason ?? thrown),
+      );
+    return waits ? await ctx.task("wait", outcome) : "done";
+  });
+  const app = await start({ job });
+  const server = store === "same" ? app : await createDeployment().start({ job }, { ports });
+  const remote = await connectTo(server, "job");
+  return await ports.settle(app.graphs.job.submit({ waits: true }, { runId: "outer" }).then((run) => run.result()));
+}
+
+test.each<RemoteWait>([...handleWaits, "invoke", "stream"])("%s through a server lends the permit", async (how) => {
+  expect(await waitRemotely({ concurrency: 1 }, how)).toBe("allowed");
+});
+
+test.each(handleWaits)("%s through a server is refused if the caller holds the key in that store", async (how) => {
+  expect(await waitRemotely({ key: () => "k" }, how)).toBe("permit-deadlock");
+  expect(await waitRemotely({ key: () => "k" }, how, "other")).toBe("allowed");
+});
+
+test.each([
+  ["invoke", "invoke"],
+  ["invoke", "child"],
+  ["result", "result"],
+  ["child", "result", "child"],
+  ["result", "child", "invoke", "result"],
+] as const)("holders lend their permits through runs outside their limit: %s, %s", async (...steps) => {
+  const { ports, start, openStore } = createDeployment();
+  const busy = { now: 0, peak: 0 };
+  const descend = async (level: number, ctx: WorkflowContext): Promise<void> => {
+    const name = level + 1 === steps.length ? "limited" : "free";
+    if (steps[level] === "child") return await ctx.runChild({ limited, free }[name], level + 1);
+    await ctx.task("below", async () => {
+      if (steps[level] === "invoke") await app.graphs[name].invoke(level + 1, { threadId: `${ctx.threadId}-below` });
+      else await (await app.graphs[name].submit(level + 1)).result();
+    });
+  };
+  const limited = workflow({ name: "limited", concurrency: 2 }, async (level: number, ctx): Promise<void> => {
+    await ctx.task("work", async () => {
+      busy.peak = Math.max(busy.peak, ++busy.now);
+      await sleep(ports.timers, 1_000);
+      busy.now--;
+    });
+    if (level === 0) await descend(level, ctx);
+  });
+  const free = workflow("free", descend);
+  const app = await start({ limited, free });
+  const roots = ["a", "b", "c"].map((threadId) => app.graphs.limited.invoke(0, { threadId }));
+  await ports.settle(Promise.all(roots), { limitMs: 120_000 });
+  expect(busy.peak).toBe(2);
+  await ports.advance(15_000);
+  for (const prefix of ["line/", "inline/", "linecheck/"])
+    expect(await openStore().listDocuments({ prefix, limit: 1 })).toEqual([]);
+});

@@ -78,6 +78,8 @@ export type Reminder =
       readonly replaces?: Replaces | undefined;
       readonly replacedBy?: string | undefined;
       readonly lender?: string;
+      /** Makes the reminder a mere note that a task of the run waits for this other run. */
+      readonly awaits?: string;
     };
 
 export type Replaces = NonNullable<Place["replaces"]>;
@@ -171,6 +173,12 @@ export async function hasEntries(store: DocumentStore, line: string): Promise<bo
   const within = entriesOf(line);
   const [first] = await storeOf(store, line).listDocuments({ prefix: entryPrefix, within, after: within, limit: 1 });
   return first?.key.startsWith(within) === true;
+}
+
+/** Whether any run waits in any line of the zone that has this ID. */
+export async function hasEntriesInZone(store: DocumentStore, id: string): Promise<boolean> {
+  const found = await storeOf(store, id).listDocuments({ prefix: entryPrefix, limit: 1, strict: false });
+  return found.length > 0;
 }
 
 export function encodeHead(line: string, head: HeadDocument, expected: string | null, ids: Ids): DocumentWrite {

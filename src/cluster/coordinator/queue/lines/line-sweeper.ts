@@ -184,7 +184,9 @@ export class LineSweeper {
     return !(await Promise.all(runIds.map((runId) => scope.includesRun(runId)))).includes(true);
   }
 
-  async #actOnRun({ runId, replaces, replacedBy, lender }: Extract<Reminder, { runId: string }>): Promise<boolean> {
+  async #actOnRun(reminder: Extract<Reminder, { runId: string }>): Promise<boolean> {
+    const { runId, replaces, replacedBy, lender, awaits } = reminder;
+    if (awaits !== undefined) return true;
     if (lender !== undefined) return await this.#options.lend(runId, lender);
     return replaces
       ? await this.#options.replace(runId, replaces, replacedBy)
