@@ -1,8 +1,10 @@
 /**
  * Before release 0.9, a timer document ended each pause, and a document listed a thread's held input. A pause gets its due time from its
  * waits, so only the cleanups, reports and displacements that these documents ask for have to reach the records, which are not folded yet.
+ * The timer of a rollback or a staff reminder stays, and must name the record that the folding keeps.
  */
 
+import type { RunSpec } from "../../run/run-record.ts";
 import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { timerPrefix } from "../../run/store/timer-documents.ts";
@@ -10,34 +12,26 @@ import { storeWebhook } from "../../run/store/webhook-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { needsCleanup } from "../../storage/waits/thread-runs/needs-cleanup.ts";
 import { currentRecordOf, hasEndedAsPause, wakeRunId } from "../chains/chain-links.ts";
-import { queueCleanup } from "../chains/convert-thread.ts";
+import { queueCleanup, unlessCorrupt } from "../chains/convert-thread.ts";
 import { isReplaced, readChain } from "../chains/old-thread.ts";
 import { convertAll } from "../convert-all.ts";
 import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
-import { eachOldDocumentPage } from "../select-saver.ts";
+import { eachOldDocumentPage, type OldDocument } from "../select-saver.ts";
 
 interface OldTimer {
   readonly runId?: string;
   readonly childrenOf?: string;
   readonly cancel?: boolean;
-  readonly task?: { readonly kind: string; readonly earlierRunId?: string };
+  readonly task?: { readonly kind: string; readonly earlierRunId?: string; readonly createdAtMs?: number };
 }
 
 export const convertTimers: MigrationStep = {
   subject: "timers and queues of held input",
   async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
     for await (const page of eachOldDocumentPage(context, timerPrefix, 100)) {
-      const timers = page.flatMap((old) => {
-        const timer = decodeUnlessCorrupt(old.document, (document) => readDocument(document) as OldTimer);
-        return timer && isObsolete(timer) ? { ...old, timer } : [];
-      });
-      const convert = () =>
-        convertAll(timers, async ({ document, context: own, timer }) => {
-          await applyTimer(own, timer);
-          await deleteIfUnchanged(own.saver, document);
-        });
-      yield { count: timers.length, convert };
+      const conversions = (await Promise.all(page.map(planConversion))).filter((convert) => convert !== undefined);
+      yield { count: conversions.length, convert: () => convertAll(conversions, (convert) => convert()) };
     }
     for await (const page of eachOldDocumentPage(context, "held/", 100))
       yield {
@@ -46,6 +40,34 @@ export const convertTimers: MigrationStep = {
       };
   },
 };
+
+/** Returns undefined if the timer stays as it is. */
+async function planConversion({ document, context }: OldDocument): Promise<(() => Promise<void>) | undefined> {
+  const { saver, ports } = context;
+  const timer = decodeUnlessCorrupt(document, (stored) => readDocument(stored) as OldTimer);
+  if (!timer) return undefined;
+  if (isObsolete(timer))
+    return async () => {
+      await applyTimer(context, timer);
+      await deleteIfUnchanged(saver, document);
+    };
+  const moved = await moveToFirstRecord(saver, timer);
+  if (!moved) return undefined;
+  const value = new TextEncoder().encode(JSON.stringify(moved));
+  return () => saver.putDocument({ key: document.key, version: ports.ids.next(), expected: document.version, value });
+}
+
+/** Returns undefined unless the timer has a task for a later record of a chain. */
+async function moveToFirstRecord(saver: Saver, timer: OldTimer): Promise<OldTimer | undefined> {
+  const { runId, task } = timer;
+  if (runId === undefined || (task?.kind !== "undo" && task?.kind !== "remind-staff")) return undefined;
+  const specs: RunSpec[] = (await unlessCorrupt(() => readChain(saver, runId)))?.chain.map(({ spec }) => spec) ?? [];
+  const [first, own] = [specs[0], specs.find((spec) => spec.runId === runId)];
+  if (!first || first === own) return undefined;
+  // A rollback's time tells its record from a later one with the same ID.
+  const time = task.createdAtMs === own?.createdAtMs && { createdAtMs: first.createdAtMs };
+  return { ...timer, runId: first.runId, task: { ...task, ...time } };
+}
 
 /** A later step applies the timers with `cancel`. */
 function isObsolete({ childrenOf, cancel, task }: OldTimer): boolean {

@@ -3,6 +3,10 @@ import { describe, expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { workflow } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
+import { end } from "../../../src/run/lifecycle/state-transitions.ts";
+import type { RunSpec } from "../../../src/run/run-record.ts";
+import { decodeTimer, storeTimerTask, timerPrefix } from "../../../src/run/store/timer-documents.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { setUpStore } from "../../../src/storage/checkpoint/custom-saver-format.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
@@ -12,6 +16,7 @@ import { admitAndClaim, admitRun } from "../../../src/testing/conformance/fixtur
 import { saverCases } from "../../../src/testing/conformance/saver-cases.ts";
 import { type MigrateStoreOptions, migrateStore } from "../../../src/upgrade/migrate-store.ts";
 import type { MigrationStep } from "../../../src/upgrade/migration-step.ts";
+import { migrationSteps } from "../../../src/upgrade/migration-steps.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
@@ -138,4 +143,27 @@ test("of two migrations that start together, one converts and the other is refus
   await Promise.any(both);
   expect(conversions).toBe(1);
   expect(await listFeatures(saver)).toEqual([`feature/format ${storeFormat}`]);
+});
+
+test("the timers of a rollback and a staff reminder follow their record into its run", async () => {
+  const saver = openCustomSaver();
+  const storeFailed = async (fields: Partial<RunSpec>) => {
+    const record = await admitRun(saver, { threadId: "t", input: encodeValue({}), ...fields });
+    const outcome = { checkpointId: null, error: { code: "NodeFailed", message: "Down." } } as const;
+    return await saver.updateRun(record.spec.runId, end(record, "failed", outcome));
+  };
+  await storeFailed({ runId: "turn", createdAtMs: 1_000 });
+  const link = { chain: { id: "turn", after: "turn", link: "retry" } };
+  const { spec } = await storeFailed({ ...link, runId: "turn~retry", createdAtMs: 2_000 });
+  const reminder = { kind: "remind-staff", id: "reminder", storedAtMs: 2_000 } as const;
+  await storeTimerTask(saver, spec, reminder, systemPorts);
+  await storeTimerTask(saver, spec, { kind: "undo", createdAtMs: 2_000 }, systemPorts);
+
+  await migrate(saver, { steps: migrationSteps });
+
+  expect(await saver.getRun("turn~retry")).toBeUndefined();
+  const timers = (await saver.listDocuments({ prefix: timerPrefix, limit: 10 })).map(decodeTimer);
+  expect(timers).toHaveLength(2);
+  for (const task of [reminder, { kind: "undo", createdAtMs: 1_000 }])
+    expect(timers).toContainEqual({ runId: "turn", threadId: "t", task });
 });
