@@ -26,8 +26,31 @@ export async function wakeRun(saver: Saver, run: RunRecord, options: WakeOptions
   const woken = await saver.waits.replaceRun(run, { state: wokenState(paused, coordinator, atMs), spec, active: true });
   // The first write fails if the thread is busy or the revision is out of date. The second tells them apart, since only the latter fails
   // it.
-  const stored =
-    woken || options.onlyIfFree ? woken : await saver.waits.replaceRun(run, { state: dueState(paused), spec });
+  const stored = woken || options.onlyIfFree ? woken : await makeDue(saver, run, paused, spec);
   if (stored) announceThreadChange(saver, run.spec.threadId);
   return stored;
+}
+
+/**
+ * A cancellation takes two writes, because an answer could undo a single one:
+ *
+ * 1. The answer's sender reads revision 7.
+ * 2. The cancellation stores revision 8, with the due time 0.
+ * 3. The answer's message finds that due time, and changes nothing.
+ * 4. The sender takes revision 8 for the effect of its message, and wakes the run from the state that it has read.
+ *
+ * The first write therefore has the due time 1, which is just as overdue, but which a message does change.
+ */
+async function makeDue(
+  saver: Saver,
+  run: RunRecord,
+  paused: RunState,
+  spec: RunSpec | undefined,
+): Promise<RunRecord | undefined> {
+  const due = dueState(paused);
+  const { pause, cancelRequested } = run.state;
+  if (!pause || pause.dueMs === 0 || cancelRequested || !due.cancelRequested)
+    return await saver.waits.replaceRun(run, { state: due, spec });
+  const first = await saver.waits.replaceRun(run, { state: { ...due, pause: { ...pause, dueMs: 1 } }, spec });
+  return first && ((await saver.waits.replaceRun(first, { state: dueState(first.state) })) ?? first);
 }

@@ -3,6 +3,7 @@
 import { expect, it } from "vitest";
 import { AgentmaticError, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { createDeployment } from "./job-apps.ts";
 
 it("gives the cleanup of a replaced run that run's ID", async () => {
@@ -36,6 +37,30 @@ it("keeps a run cancelled when an answer loses to the cancellation", async () =>
   await ports.settle(Promise.allSettled([runs.resume({ threadId: "job", answer: true })]));
   await ports.advance(1_000);
   expect([...statuses, (await runs.get("job")).status]).toEqual(["cancelled", "cancelled"]);
+});
+
+it("keeps a run cancelled when an answer loses to a cancellation that waits for the thread", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const [store, events] = [openStore(), [] as string[]];
+  const job = workflow({ name: "job", cleanup: () => events.push("cleaned") }, async (_: 0, ctx) => {
+    ctx.interrupt("Go?");
+    await ctx.task("go", () => events.push("went"));
+  });
+  const { runs } = await start({ job }, { store });
+  await runs.submit({ graph: "job", runId: "job", input: 0 });
+  await ports.advance(1_000);
+  const send = store.waits.send.bind(store.waits);
+  store.waits.send = async (message) => {
+    store.waits.send = send;
+    const spec = { ...(await store.getRun("job"))!.spec, runId: "update", kind: "update" as const };
+    const { record } = await store.admit({ spec, coordinator: null, whenBusy: "enqueue" });
+    await runs.cancel("job");
+    await store.updateRun("update", end(record, "cancelled", { checkpointId: null }));
+    return await send(message);
+  };
+  await ports.settle(Promise.allSettled([runs.resume({ threadId: "job", answer: true })]));
+  await ports.advance(20_000);
+  expect([(await runs.get("job")).status, events]).toEqual(["cancelled", ["cleaned"]]);
 });
 
 it("ends no run without its cleanup if a cancellation fails while an answer is queued", async () => {
