@@ -50,17 +50,14 @@ export class ReloadingLangGraphApi {
     // The runtime caches modules permanently, so every import after the first goes through the transpiler.
     const transpiler = this.#hasImported ? await import("../loader/transpiler.ts") : undefined;
     this.#hasImported = true;
-    transpiler?.forgetProjectModules(project.path);
-    const options = await loadApiOptions(project, transpiler?.importTranspiled);
+    const options = await loadApiOptions(project, transpiler?.createReimporter(project.path));
     const handler = langGraphFetch(this.#coordinator, {
       ...options,
       ...accessPolicy({ ...this.#settings, config: project.config }).langGraphApi,
       selfCallKey: this.#settings.selfCallKey,
       basePath: langGraphPath,
     });
-    // An outdated schema would refuse what the workers accept.
-    const isCurrent = transpiler?.isReloadable(project.path) ?? true;
-    return { handler, plans: isCurrent ? options.graphs.map(({ plan }) => plan) : [] };
+    return { handler, plans: options.graphs.map(({ plan }) => plan) };
   }
 }
 

@@ -146,8 +146,7 @@ it.each(sampled(["mts", "mjs"]))(
     writeFileSync(join(cwd, file), source("euros"));
     await waitForReload(child, startupTimeout);
     const schedule = { scheduleId: "daily", cron: "0 7 * * *", run: { graph: "order", input: { cents: 1 } } };
-    // The server cannot import JavaScript a second time.
-    if (extension === "mts") await expect(runs.putSchedule(schedule)).rejects.toThrow("run.input.euros: is required");
+    await expect(runs.putSchedule(schedule)).rejects.toThrow("run.input.euros: is required");
     expect(await runs.signal({ threadId, name: "paid", payload: { euros: 1 } })).toEqual({ duplicate: false });
   },
 );
