@@ -2,6 +2,7 @@
 import { extname, join } from "node:path";
 import process from "node:process";
 import { CommanderError } from "commander";
+import { keepOlderStores } from "../adapters/host/config/migration-switch.ts";
 import { markCommandProcess } from "../adapters/host/config/startup-recovery-switch.ts";
 /** The command line: `agentmatic dev ./graphs.ts`, `agentmatic runs search`, … */
 import { escapeControls } from "../adapters/host/logging/escape-controls.ts";
@@ -32,6 +33,10 @@ async function main(): Promise<void> {
   const options = { version: packageVersion, worker: { script: workerFile, args: [] }, modules };
   const program = await makeProgram(options, process.argv.slice(2));
   const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");
+  program.hook("preAction", () => {
+    // Servers execute runs, and `import` and `store` set up the target that they are given.
+    if (!isServer() && !["import", "store"].includes(program.args[0] ?? "")) keepOlderStores();
+  });
   // A command that follows a run would otherwise never end. Shells report death by SIGPIPE as 141.
   handleClosedPipes(() => {
     if (!isServer()) process.exit(process.exitCode ?? 141);

@@ -44,7 +44,7 @@ import type { FormatAccess } from "../../src/storage/checkpoint/store-format.ts"
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { ThreadNotifier } from "../../src/storage/checkpoint/thread-notifier.ts";
 import { KeyedMutex } from "../../src/util/concurrency/keyed-mutex.ts";
-import { ignoreOlderFormatInMigration } from "../host/config/migration-switch.ts";
+import { ignoreOlderFormatIfKept } from "../host/config/migration-switch.ts";
 import { ScriptClient } from "./connection/script-client.ts";
 import type { Transport } from "./connection/transport-interface.ts";
 import { readClock } from "./lua/store-identity.ts";
@@ -88,7 +88,7 @@ export class LuaSaverBase implements Saver {
   }
 
   setup(): Promise<void> {
-    return this.#store.setup().catch(ignoreOlderFormatInMigration);
+    return this.#store.setup().catch(ignoreOlderFormatIfKept);
   }
 
   /** @internal */

@@ -45,7 +45,7 @@ import type { FormatAccess } from "../../src/storage/checkpoint/store-format.ts"
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
-import { ignoreOlderFormatInMigration } from "../host/config/migration-switch.ts";
+import { ignoreOlderFormatIfKept } from "../host/config/migration-switch.ts";
 import { storeRegionOption } from "../host/config/store-region.ts";
 import { BucketClient } from "./connection/bucket-client.ts";
 import { endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
@@ -147,7 +147,7 @@ export class S3Saver implements Saver {
    * format does not match.
    */
   setup(): Promise<void> {
-    return this.#store.setup().catch(ignoreOlderFormatInMigration);
+    return this.#store.setup().catch(ignoreOlderFormatIfKept);
   }
 
   /** @internal */

@@ -2,7 +2,7 @@
 
 import { checkStoreReadable } from "../../adapters/host/check-store-readable.ts";
 import { collectPlans } from "../../adapters/host/config/exported-graphs.ts";
-import { markMigrateCommand } from "../../adapters/host/config/migration-switch.ts";
+import { keepOlderStores } from "../../adapters/host/config/migration-switch.ts";
 import type { Runtime } from "../../adapters/host/create-runtime.ts";
 import { openWorkerStore } from "../../adapters/open-store/open-worker-store.ts";
 import { AgentmaticError } from "../../src/errors.ts";
@@ -29,7 +29,7 @@ const roundTripsPerRecord = 2;
 
 export async function runMigrateCommand(runtime: Runtime, flags: Flags, embedded?: EmbeddedGraphs): Promise<void> {
   const { env, ports } = runtime;
-  markMigrateCommand();
+  keepOlderStores();
   const converts = flags.stopped || flags.dryRun;
   const graphs = converts ? await findGraphs(flags, env, runtime.folder(), embedded) : undefined;
   const saver = await openWorkerStore(runtime, await storeSetting(flags, env, runtime.folder()));

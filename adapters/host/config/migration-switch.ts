@@ -1,24 +1,24 @@
 /**
- * Lets `agentmatic-worker --migrate` import a project whose modules call `setup()` on its store. On an earlier release's store that call
- * would throw, and keep the command from ever running. On SQLite it would migrate the file, even in a dry run.
+ * Lets a command import a project whose modules call `setup()` on its store. On an earlier release's store that call would throw, and keep
+ * `agentmatic-worker --migrate` from ever running. On SQLite it would migrate the file, even in a dry run or a command that only reads.
  */
 
 import { AgentmaticError } from "../../../src/errors.ts";
 
 // Stored on globalThis because the project may load its own copy of this package.
-const key = Symbol.for("agentmatic.migrateCommand");
+const key = Symbol.for("agentmatic.keepOlderStores");
 const globals = globalThis as { [key]?: true };
 
 /** From now on, `setup()` returns without touching an older store. The saver's other methods still refuse that store. */
-export function markMigrateCommand(): void {
+export function keepOlderStores(): void {
   globals[key] = true;
 }
 
-export function isMigrateCommand(): boolean {
+export function keepsOlderStores(): boolean {
   return globals[key] === true;
 }
 
-/** Rethrows an error of `setup()`, unless it refuses the store that this process is about to migrate. */
-export function ignoreOlderFormatInMigration(thrown: unknown): void {
-  if (!(isMigrateCommand() && AgentmaticError.is(thrown) && thrown.details.reason === "older-format")) throw thrown;
+/** Rethrows an error of `setup()`, unless it refuses an older store that this process leaves as it is. */
+export function ignoreOlderFormatIfKept(thrown: unknown): void {
+  if (!(keepsOlderStores() && AgentmaticError.is(thrown) && thrown.details.reason === "older-format")) throw thrown;
 }
