@@ -3,14 +3,15 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { createApp } from "../../../adapters/app/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../src/cluster/worker/worker.ts";
-import { Annotation, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import type { Dialer, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RegionalSaver } from "../../../src/storage/savers.ts";
-import { errorWith, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
 const regions = { eu: "eu-west-1", us: "us-east-1" };
@@ -150,4 +151,14 @@ test("recovers runs in one zone while another zone's store is unavailable", asyn
   await until(async () => (await open("eu").getRun("eu::o"))?.state.status === "succeeded", {
     what: "the orphaned run to finish",
   });
+});
+
+test("an app on the stores of zones does not start without workers", async () => {
+  const store = new RegionalSaver({ eu: new MemorySaver({ zone: "eu" }) });
+  await using app = createApp({
+    name: "zones-without-workers",
+    graphs: { echo: workflow("echo", (text: string) => text) },
+    store,
+  });
+  await expect(app.start()).rejects.toThrow(invalidField("cluster"));
 });
