@@ -5,6 +5,7 @@ import { readLogLines, type StoredLogLine } from "../../../storage/checkpoint/fo
 import { findLogCheckpoint } from "../../../storage/checkpoint/read/find-log-checkpoint.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { readUnhandledSignals } from "../../../storage/waits/messages/unhandled-signals.ts";
+import { removeQuotedValues } from "../../../util/secrets/remove-quoted-values.ts";
 
 /** The caller must have checked the residency rules of the run and its thread. */
 export async function readRunLog(saver: Saver, run: RunRecord, after: number): Promise<RunLog> {
@@ -29,5 +30,16 @@ async function warnOfSignals(saver: Saver, run: RunRecord, number: number): Prom
 }
 
 function toView({ fieldsJson, replayKey: _replayKey, ...line }: StoredLogLine): LogLine {
-  return fieldsJson === undefined ? line : { ...line, fields: JSON.parse(fieldsJson) };
+  return fieldsJson === undefined ? line : { ...line, fields: JSON.parse(fieldsJson, filterError) };
+}
+
+/**
+ * Releases up to 0.8 stored the errors among a line's fields with their whole messages, as `NAME: MESSAGE`. Fields that were too long
+ * are one string with the start of their JSON, in which line breaks are escaped.
+ */
+function filterError(_key: string, value: unknown): unknown {
+  if (typeof value !== "string" || !/(?:^|")\w*error: /i.test(value)) return value;
+  const text = value.endsWith("…") ? value.replaceAll("\\n", "\n") : value;
+  const filtered = removeQuotedValues(text);
+  return filtered === text ? value : filtered;
 }

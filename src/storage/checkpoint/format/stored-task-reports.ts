@@ -7,6 +7,7 @@
 
 import type { RunTaskView, TaskAttemptView } from "../../../run/api/run-tasks-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
+import { removeQuotedValues } from "../../../util/secrets/remove-quoted-values.ts";
 import { hash } from "../../../util/string-hash.ts";
 import { decodeValue } from "../codec/state-codec.ts";
 import { isDone, type TaskWrites } from "../commit-types.ts";
@@ -48,9 +49,18 @@ export function repeatedReportId(taskId: string): string {
 /** Returns undefined for any other write, and for a result that has no report. */
 export function readReportedTask(write: TaskWrites): ReportedTask | undefined {
   const { taskId, kind, data } = write;
-  if (kind === "error" && taskId.startsWith(reportPrefix)) return decodeValue(data) as ReportedTask;
+  if (kind === "error" && taskId.startsWith(reportPrefix))
+    return withoutQuotedValues(decodeValue(data) as ReportedTask);
   const call = isDone(write) && taskId.includes("/") ? decodeValue(data) : undefined;
   if (!isObject(call) || !call.report) return undefined;
   const { name, result, report } = call as unknown as ReportedTask;
-  return { taskId, name, status: "succeeded", result, report };
+  return withoutQuotedValues({ taskId, name, status: "succeeded", result, report });
+}
+
+/** Releases up to 0.8 stored error messages whole. */
+function withoutQuotedValues(task: ReportedTask): ReportedTask {
+  const filter = <Failed extends Pick<ReportedTask, "error">>(failed: Failed): Failed =>
+    failed.error ? { ...failed, error: removeQuotedValues(failed.error) } : failed;
+  const { tries } = task.report;
+  return filter(tries ? { ...task, report: { ...task.report, tries: tries.map(filter) } } : task);
 }
