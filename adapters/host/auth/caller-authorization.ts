@@ -1,6 +1,7 @@
 /** Authenticates callers and restricts the runs they see by tenant, permissions and region. */
 
 import type { Ids } from "../../../src/ports.ts";
+import { readForwardedTenant } from "../../../src/run/api/confine-to-tenant.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { readCallingRule } from "../../../src/run/auth/calling-run.ts";
 import type { Access, Action } from "../../../src/run/auth/grant.ts";
@@ -42,6 +43,8 @@ export async function identifyPrincipal(
   needed: readonly Action[],
 ): Promise<Principal> {
   const granted = access && (await authenticate(access, headers, needed, confinesUser));
+  // This only refuses a tenant that differs from the token's. The RPC handlers confine the call.
+  readForwardedTenant(headers, granted?.tenant);
   const resolvedRegion = await resolveRegion?.(headers.get(regionHeader), granted?.residency);
   return { ...granted, resolvedRegion, callingRule: readCallingRule(headers) };
 }

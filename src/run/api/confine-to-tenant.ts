@@ -2,12 +2,15 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { checkId, hasTenantPrefix } from "../ids.ts";
-import { namedTenant, type Owned, resolveTenant } from "../owner.ts";
+import { checkTenant, namedTenant, type Owned, resolveTenant } from "../owner.ts";
 import type { ChildView } from "./child-runs-api.ts";
 import { type Call, withMiddleware } from "./middleware.ts";
 import type { RunsApi, ScheduleView } from "./runs-api.ts";
 
 type IdKind = "runId" | "threadId" | "scheduleId";
+
+/** Names the tenant to which a server has confined the call that it forwards. It can only narrow what the sender may reach. */
+export const forwardedTenantHeader = "agentmatic-forwarded-tenant";
 
 /** Resolves with true if the ID is in use for another tenant, or for none. */
 export type IsForeignId = (kind: IdKind, id: string, tenant: string) => Promise<boolean>;
@@ -26,6 +29,22 @@ export function confineToTenant(runs: RunsApi, tenant: string): Required<RunsApi
       children: (page) => ({ ...page, children: page.children.map((child) => hideIfForeign(child, tenant)) }),
     },
   });
+}
+
+/**
+ * Returns the tenant of a forwarded call, if it has one.
+ *
+ * @param established The tenant of the sender's credentials, or that of this server's `contextOf`.
+ * @throws `PermissionDenied` if the two differ, because all the sender's tenants would then share one tenant's data.
+ */
+export function readForwardedTenant(headers: Headers, established: string | undefined): string | undefined {
+  const tenant = headers.get(forwardedTenantHeader);
+  if (tenant === null) return undefined;
+  checkTenant("tenant", tenant);
+  if (established === undefined || established === tenant) return tenant;
+  const text =
+    "A tenant cannot forward another tenant's calls. Give the forwarding server credentials without a tenant.";
+  throw new AgentmaticError("PermissionDenied", text);
 }
 
 /** `ctx.submit` can start a run for another tenant than its caller's. */
@@ -62,29 +81,6 @@ export async function checkTenantAccess(isForeign: IsForeignId, { name, operatio
   const field = name === "submit" ? (request.threadId ? "threadId" : "runId") : kind;
   await check(kind, field, request[field]);
   if (name === "putSchedule") await check("threadId", "run.threadId", request.run?.threadId);
-}
-
-/** Asks a remote service, which does not learn the tenant of a call. It takes an ID with the tenant's prefix for the tenant's own. */
-export function findForeignIdsThrough(runs: Required<RunsApi>): IsForeignId {
-  const isForeignThread = async (threadId: string, tenant: string) =>
-    (await orUndefined(runs.getThread({ threadId }))) !== undefined &&
-    (await runs.searchThreads({ threadId, tenant })).threads.length === 0;
-  return async (kind, id, tenant) => {
-    if (hasTenantPrefix(id, tenant)) return false;
-    if (kind === "threadId") return await isForeignThread(id, tenant);
-    if (kind === "scheduleId")
-      return (await runs.schedules()).some((each) => each.scheduleId === id && !isScheduleOfTenant(each, tenant));
-    const run = await orUndefined(runs.get(id));
-    if (!run || run.tenant) return run !== undefined && run.tenant !== tenant;
-    // A redacted view has no thread.
-    return !run.threadId || (await isForeignThread(run.threadId, tenant));
-  };
-}
-
-function orUndefined<Value>(result: Promise<Value>): Promise<Value | undefined> {
-  return result.catch((thrown: unknown) =>
-    AgentmaticError.is(thrown, "NotFound") ? undefined : Promise.reject(thrown),
-  );
 }
 
 /** Whether a caller that is confined to `tenant`, if to any, lists the schedule. */

@@ -22,7 +22,7 @@ import type {
 export interface CallRequest extends NewRunOptions, JoinOptions, Readonly<Partial<Record<IdField, string>>> {
   readonly run?: ScheduleRequest["run"];
   readonly tenant?: string | undefined;
-  /** The tenant to which the server confines the caller. A remote service receives it only as the `tenant` of a listing or an item. */
+  /** The tenant to which the server confines the caller. A remote service receives it in a header, and enforces it. */
   readonly confinedTo?: string | undefined;
   readonly [field: string]: unknown;
 }

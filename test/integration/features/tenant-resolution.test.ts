@@ -198,6 +198,16 @@ test.each(["a coordinator", "a remote client"])("contextOf confines a tenant on 
   await expect(graph.invoke({}, { threadId: "none" })).rejects.toThrow(errorWith("AlreadyExists"));
 });
 
+test.each(sources)("a server that is itself a tenant by %s cannot forward another tenant's calls", async (source) => {
+  const { api, submit, ports } = await serve();
+  await submit("acme", "a");
+  const server = runsFetch({ runs: connectAs(api, source, "acme").runs, ports }, tenantServerOptions);
+  expect(await connectAs(server, "contextOf", "acme").runs.get("a")).toMatchObject({ runId: "a" });
+  const { runs } = connectAs(server, "contextOf", "globex");
+  for (const call of [() => runs.get("a"), () => runs.list(), () => runs.searchItems({})])
+    await expect(call()).rejects.toThrow(errorWith("PermissionDenied"));
+});
+
 test("an ID that both a token and a backend have used means the token's run", async () => {
   const { api, submit } = await serve();
   const { runs } = connectAs(api, "token", "acme");

@@ -262,6 +262,43 @@ test("carries an authenticated caller's tenant, user and rule through the gatewa
   expect((await outside.saver.getRun("us::acme/own"))?.spec.residency).toEqual({ regions: [regions.us] });
 });
 
+test("confines the tenant that contextOf names to its own IDs behind the gateway", async () => {
+  const handler = runsFetch(outside, {
+    access: "open",
+    contextOf: (headers) => ({ tenant: headers.get("x-tenant")! }),
+  });
+  const sendAs = async (tenant: string, route: string, body: object = {}) => {
+    const [method, path] = route.split(" ") as [string, string];
+    const headers = { "x-tenant": tenant };
+    const init = method === "GET" ? { headers } : { ...post(body, headers), method };
+    const response = await handler(new Request(`http://runs${path}`, init));
+    await response.text();
+    return response.ok ? "ok" : response.status;
+  };
+  const run = { graph: "look", input: { name: "ask" } };
+  const schedule = { cron: "0 0 1 1 *", run };
+  expect(await sendAs("globex", "POST /runs", { ...run, runId: "eu::order" })).toBe("ok");
+  expect(await sendAs("globex", "PUT /schedules/eu::report", schedule)).toBe("ok");
+  await inside.runs.wait("eu::order");
+  const routes = [
+    "GET /runs/eu::order",
+    "GET /runs/eu::order/result",
+    "GET /runs/eu::order/events",
+    "DELETE /runs/eu::order",
+    "POST /schedules/eu::report/pause",
+    "DELETE /schedules/eu::report",
+  ];
+  const sendAll = async (tenant: string) => {
+    const statuses = [];
+    for (const route of routes) statuses.push(await sendAs(tenant, route));
+    return statuses;
+  };
+  expect(await sendAll("acme")).toEqual(routes.map(() => 404));
+  expect(await sendAs("acme", "PUT /schedules/eu::report", schedule)).toBe(409);
+  expect(await inside.runs.get("eu::order")).toMatchObject({ status: "interrupted" });
+  expect(await sendAll("globex")).toEqual(routes.map(() => "ok"));
+});
+
 test("the LangGraph API serves its own zone's users, and refers the others without storing their input", async () => {
   const { coordinator, store } = await startZone("us", { gateways: { eu: border.address } });
   const auth = new Auth().authenticate(({ headers }) => ({

@@ -1,9 +1,9 @@
 /** Adds request validation, caller lookup and error mapping to the unary handlers of `RunService`. */
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import { confineToContext } from "../../../run/api/confine-to-tenant.ts";
+import { confineToContext, confineToTenant, readForwardedTenant } from "../../../run/api/confine-to-tenant.ts";
 import type { ContextOf, RunsApi } from "../../../run/api/runs-api.ts";
-import { overridingOwner } from "../../../run/owner.ts";
+import { overridingOwner, resolveTenant } from "../../../run/owner.ts";
 import type { CallerContext } from "../../../run/request/normalize-run-context.ts";
 import { pickContextFields } from "../../../run/request/normalize-run-context.ts";
 import { traceOf } from "../../../run/request/trace-context.ts";
@@ -19,7 +19,7 @@ export interface Caller {
   readonly trace: Partial<RunContext>;
   /** What the server derived from the headers. It overrides the context in the request. */
   readonly known: CallerContext;
-  /** The API, confined to the tenant that `known` names. */
+  /** The API, confined to the tenant that `known` names, or for which another server has forwarded the call. */
   readonly runs: Required<RunsApi>;
 }
 
@@ -49,5 +49,7 @@ export async function resolveCaller(
 ): Promise<Caller> {
   const trace = traceOf(headers);
   const known = overridingOwner(pickContextFields(await contextOf?.(headers)));
-  return { signal, trace: trace ? { trace } : {}, known, runs: confineToContext(runs, known) };
+  const forwarded = readForwardedTenant(headers, resolveTenant({ context: known }));
+  const confined = forwarded === undefined ? confineToContext(runs, known) : confineToTenant(runs, forwarded);
+  return { signal, trace: trace ? { trace } : {}, known, runs: confined };
 }
