@@ -53,7 +53,7 @@ export function createReimporter(project: string): (entry: string) => Promise<Re
         get exports() {
           return evaluate(jiti, file, modules);
         },
-      } as NodeJS.Module;
+      } as ModuleCache[string];
     return { ...(await modules[toCacheKey(entry)]!.exports) };
   };
 }
