@@ -121,7 +121,7 @@ export class FunctionEnding {
     });
   }
 
-  /** Closes a workflow that has returned, if its tasks have ended or one has failed. Returns whether it has. */
+  /** Closes a workflow that has returned, if its tasks have ended or one has failed. Returns whether this has used up the turn. */
   finishReturnIfDue(): boolean {
     const { unawaited } = this.#kernel;
     if (!this.#finishReturn) return false;
@@ -130,7 +130,8 @@ export class FunctionEnding {
       unawaited!.limitWaitForLosers(this.#kernel.scheduleTurn);
       return false;
     }
-    this.#finishReturn(failure);
+    if (!failure && unawaited!.cancelNextLoser()) this.#kernel.scheduleTurn();
+    else this.#finishReturn(failure ?? unawaited!.loserFailure);
     return true;
   }
 
