@@ -88,7 +88,14 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/cluster/raft": { folders: ["src/errors"] },
   "src/cluster/peer": { folders: ["src/cluster/raft", "src/run", ...base] },
   "src/storage/key-rotation": {
-    folders: ["src/storage/retention", "src/storage/saver-wrappers", "src/storage/checkpoint", "src/run", ...base],
+    folders: [
+      "src/storage/retention",
+      "src/storage/saver-wrappers",
+      "src/storage/waits (types)",
+      "src/storage/checkpoint",
+      "src/run",
+      ...base,
+    ],
   },
   "src/storage/store-copy": {
     folders: [

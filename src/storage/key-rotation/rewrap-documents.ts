@@ -8,11 +8,13 @@ import type { CollectionName, DocumentKey } from "../../run/store/collections.ts
 import { decodeIndexEntry, deleteObsoleteEntries, indexedSuffix, zoneStores } from "../../run/store/document-index.ts";
 import { deleteIfUnchanged, eachDocument, isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { collectionPolicies } from "../retention/collections/collection-policies.ts";
 import { isOwnedPolicy } from "../retention/collections/collection-policy.ts";
 import { replaceDocument } from "../retention/collections/declared-documents.ts";
 import { keyIdOf } from "../saver-wrappers/encryption/cipher.ts";
+import type { StoredMessage } from "../waits/messages/stored-messages.ts";
 import { eachThreadWithMail, requireEncryptedStore } from "./encrypted-store.ts";
 
 export interface RewrapResult {
@@ -54,14 +56,8 @@ export async function rewrapDocuments(saver: Saver, ports: RewrapPorts): Promise
         await rewrap(() => rewrapIndexed(store, key, ports));
     // A signal may have been sent to a thread that has nothing else.
     for await (const threadId of eachThreadWithMail(store))
-      await rewrapMail(store, threadId).then(
-        (count) => {
-          result.rewrapped += count;
-        },
-        (thrown: unknown) => {
-          result[toOutcome(thrown)]++;
-        },
-      );
+      for (const outcome of await rewrapMail(store, threadId, ports).catch((thrown: unknown) => [toOutcome(thrown)]))
+        result[outcome]++;
     // The next search writes a summary again.
     for await (const summary of eachOldDocument(store, "itemsummary")) await deleteIfUnchanged(store, summary);
   }
@@ -69,15 +65,25 @@ export async function rewrapDocuments(saver: Saver, ports: RewrapPorts): Promise
   return result;
 }
 
-/** Returns how many messages it has rewritten. One that is consumed meanwhile stays consumed. */
-async function rewrapMail(store: Saver, threadId: string): Promise<number> {
+/**
+ * Returns what has become of each old message. One that is consumed meanwhile stays consumed. A message has no compare-and-set, so that of a
+ * lingering task is left alone while its process may still add the outcome.
+ */
+async function rewrapMail(store: Saver, threadId: string, { clock }: RewrapPorts): Promise<(keyof RewrapResult)[]> {
   const { ciphertext, keyIds } = requireEncryptedStore(store);
   const { messages: stored } = await ciphertext.waits.readMail(threadId);
   const oldKeys = new Set(stored.filter(({ data }) => keyIdOf(data) !== keyIds[0]).map(({ key }) => key));
-  if (oldKeys.size === 0) return 0;
+  if (oldKeys.size === 0) return [];
+  const nowMs = clock.wallMs();
   const old = (await store.waits.readMail(threadId)).messages.filter(({ key }) => oldKeys.has(key));
-  for (const { key, data } of old) await store.waits.replaceMessage(threadId, key, data);
-  return old.length;
+  const outcomes: (keyof RewrapResult)[] = [];
+  for (const { key, data } of old) {
+    const message = decodeValue(data) as StoredMessage;
+    const isBusy = message.type === "task" && !message.outcome && message.aliveUntilMs > nowMs;
+    if (!isBusy) await store.waits.replaceMessage(threadId, key, data);
+    outcomes.push(isBusy ? "busy" : "rewrapped");
+  }
+  return outcomes;
 }
 
 /** Yields documents with their encrypted values. */

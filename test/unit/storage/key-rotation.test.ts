@@ -8,7 +8,8 @@ import { countKeyUsage } from "../../../src/storage/key-rotation/count-key-usage
 import { rewrapDocuments } from "../../../src/storage/key-rotation/rewrap-documents.ts";
 import { forgetThreadRules } from "../../../src/storage/retention/expiry/forget-thread-rules.ts";
 import { compressed, deleteThread, encrypted, erase, longTermStore } from "../../../src/storage/savers.ts";
-import { message, readMessages } from "../../../src/testing/conformance/wait-fixtures.ts";
+import { encodeMessage, readMessages } from "../../../src/storage/waits/messages/stored-messages.ts";
+import { message } from "../../../src/testing/conformance/wait-fixtures.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { newKey, oldKey, ring } from "../../fixtures/savers/keys.ts";
@@ -148,11 +149,36 @@ test("forgets only the residency rules of threads that have nothing left", async
 test("a signal on a thread that has nothing else counts under its key, and moves to the new one in its place", async () => {
   const store = new MemorySaver();
   const open = (...keys: (typeof oldKey)[]) => encrypted(store, { keys: ring(...keys) });
-  await open(oldKey).waits.send(message("t", "first"));
+  const signal = (id: string) =>
+    message("t", id, { data: encodeMessage({ type: "signal", id, name: "paid", payload: id, sentAtMs: 0 }) });
+  await open(oldKey).waits.send(signal("first"));
   const rotated = open(newKey, oldKey);
-  await rotated.waits.send(message("t", "second"));
+  await rotated.waits.send(signal("second"));
   expect(await countKeyUsage(rotated)).toMatchObject([{ threads: 1 }, { state: "old", threads: 1 }]);
   expect(await rewrapDocuments(rotated, virtualPorts())).toEqual({ rewrapped: 1, busy: 0, unreadable: 0 });
   expect(await countKeyUsage(rotated)).toMatchObject([{ threads: 1 }, { state: "old", threads: 0 }]);
-  expect(await readMessages(open(newKey), "t")).toEqual(["first", "second"]);
+  expect(await readMessages(open(newKey), "t")).toMatchObject([{ payload: "first" }, { payload: "second" }]);
+});
+
+test("keeps the outcome of a lingering task that ends during the rewrap", async () => {
+  const [store, ports] = [new MemorySaver(), virtualPorts()];
+  const open = (...keys: (typeof oldKey)[]) => encrypted(store, { keys: ring(...keys) });
+  const aliveUntilMs = ports.clock.wallMs() + 60_000;
+  const task = { type: "task", id: "ask", runId: "r", checkpointId: "c", sentAtMs: 0, aliveUntilMs } as const;
+  const outcome = { result: new Uint8Array([1]) };
+  for (const threadId of ["ends", "dies"])
+    await open(oldKey).waits.send(message(threadId, "ask", { data: encodeMessage(task) }));
+  const rotated = open(newKey, oldKey);
+  const waits = overrideMethods(rotated.waits, {
+    async readMail(threadId: string) {
+      const mail = await rotated.waits.readMail(threadId);
+      if (threadId === "ends")
+        await open(oldKey).waits.replaceMessage(threadId, "ask", encodeMessage({ ...task, outcome }));
+      return mail;
+    },
+  });
+  expect(await rewrapDocuments(overrideMethods(rotated, { waits }), ports)).toMatchObject({ rewrapped: 0, busy: 2 });
+  await ports.advance(60_000);
+  expect(await rewrapDocuments(rotated, ports)).toMatchObject({ rewrapped: 2, busy: 0 });
+  expect(await readMessages(open(newKey), "ends")).toMatchObject([{ outcome }]);
 });
