@@ -26,6 +26,8 @@ export interface TimeoutScope {
   extendRunTimeout?(sinceMs: number): void;
   /** Stops both timeouts. Returns a function that starts them again from zero. */
   pause?(): () => void;
+  /** Makes `signal` follow the parent signal after the attempt too, for the work that it leaves running. */
+  followAfterEnd?(): void;
 }
 
 export interface TimeoutOptions {
@@ -103,6 +105,7 @@ class TimeoutWatchdog {
   #extensionMs = 0;
   #extendedAtMs = 0;
   #hasEnded = false;
+  #followsAfterEnd = false;
   #cancelRun: () => void = noop;
   #cancelIdle: () => void = noop;
   #lastActivityMs = 0;
@@ -131,6 +134,9 @@ class TimeoutWatchdog {
       pauseIdleTimeout,
       extendRunTimeout: this.#extend,
       pause: this.#pause,
+      followAfterEnd: () => {
+        this.#followsAfterEnd = true;
+      },
     };
   }
 
@@ -170,7 +176,7 @@ class TimeoutWatchdog {
   end(settle: () => void): void {
     this.#hasEnded = true;
     this.#pause();
-    this.#options.signal.removeEventListener("abort", this.#aborted);
+    if (!this.#followsAfterEnd) this.#options.signal.removeEventListener("abort", this.#aborted);
     settle();
   }
 

@@ -31,6 +31,7 @@ export async function awaitOrLinger(call: Call, attempt: TaskAttempt, executing:
     hasLeft = true;
     // The signal is created on first use, and would be born aborted after the attempt has ended.
     const { signal } = attempt;
+    attempt.root.timeout?.followAfterEnd?.();
     const { name } = call.request;
     const ending = executing
       .then((result): TaskOutcome => ({ result: encodeResult({ name, result }).data }))

@@ -309,7 +309,9 @@ export class FunctionEnding {
   /** The signal of the tasks is that of their graph, so it aborts once the graph has ended, when no fallback of theirs can be stored. */
   #abortLosers(): void {
     const { attempt, open } = this.#kernel;
-    if (open.running.size > 0) attempt.options.scope.cancellation.abortAtEnd();
+    if (open.running.size === 0) return;
+    attempt.options.scope.cancellation.abortAtEnd();
+    attempt.timeout?.followAfterEnd?.();
   }
 
   /** A function that has returned leaves its tasks behind, but its requests to children must be stored, and a hold decided. */

@@ -250,9 +250,9 @@ describe("a loser that hangs", () => {
     expect(await resultOf(site)).toEqual(["1", "2"]);
   });
 
-  test("is aborted at the return, also without a store", async () => {
+  test.each([{}, { timeout: dayMs }])("is aborted at the return, also without a store, with %j", async (options) => {
     let signal: AbortSignal | undefined;
-    const quote = workflow("quote", (_: unknown, ctx) => {
+    const quote = workflow({ name: "quote", ...options }, (_: unknown, ctx) => {
       const asking = ctx.task("ask", () => new Promise(() => (signal = ctx.signal)));
       return Promise.race([asking, resolveAfter(ctx, 1, "list price")]);
     });
@@ -332,10 +332,10 @@ describe("a loser that hangs", () => {
 
 describe("a loser that outlives a pause", () => {
   /** The task takes 100 seconds, and the run has paused after 40. */
-  async function start(finish: (ctx: NodeRunContext) => unknown = () => "quoted") {
+  async function start(finish: (ctx: NodeRunContext) => unknown = () => "quoted", options = {}) {
     const site = new Site();
     const signals: AbortSignal[] = [];
-    const flow = workflow("flow", async (_: unknown, ctx) => {
+    const flow = workflow({ name: "flow", ...options }, async (_: unknown, ctx) => {
       const asking = ctx.task("ask", async () => {
         await resolveAfter(ctx, 100_000, signals.push(ctx.signal));
         return await finish(ctx);
@@ -388,6 +388,16 @@ describe("a loser that outlives a pause", () => {
     await end(site);
     await site.ports.advance(30_000);
     expect([aborted(), await mailOf(site)]).toEqual([[true], []]);
+  });
+
+  test.each([
+    ["no", "list price", true],
+    ["yes", "quoted", false],
+  ])("is aborted under the workflow's timeout only if the run leaves it: %s", async (reply, result, isAborted) => {
+    const { site, aborted } = await start(undefined, { timeout: dayMs });
+    await answer(site, reply);
+    await site.ports.advance(30_000);
+    expect([await resultOf(site), aborted()]).toEqual([result, [isAborted]]);
   });
 });
 
