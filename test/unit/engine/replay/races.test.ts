@@ -484,6 +484,15 @@ test.each<[string, (approved: Promise<unknown>, ctx: NodeRunContext) => unknown]
   ["has a fallback", (approved) => approved.catch(() => "nobody")],
   ["has a fallback task", (approved, ctx) => approved.catch(() => ctx.task("default", () => "nobody"))],
   ["wraps errors", (approved) => approved.catch(() => Promise.reject(new Error("unapproved")))],
+  ["has a fallback with I/O", (approved, ctx) => approved.catch(() => resolveAfter(ctx, 10, "nobody"))],
+  [
+    "has a fallback beside I/O",
+    async (approved, ctx) => (await Promise.all([approved.catch(() => "nobody"), resolveAfter(ctx, 61_000, 0)]))[0],
+  ],
+  [
+    "has a fallback, but is busy at first",
+    (approved, ctx) => resolveAfter(ctx, 61_000, 0).then(() => approved.catch(() => "nobody")),
+  ],
 ])("a question pauses the run beside a task that awaits an outer signal through a helper and %s", async (_, read) => {
   const site = await startFlow((ctx) => {
     const approved = (async () => await ctx.waitForSignal("ok"))();
@@ -494,6 +503,21 @@ test.each<[string, (approved: Promise<unknown>, ctx: NodeRunContext) => unknown]
   await answer(site, "large");
   await site.signal("r", "ok", "ada");
   expect(await resultOf(site)).toEqual(["shipped by ada", "large"]);
+});
+
+test("a slow task beside a helper's signal and a question runs once", async () => {
+  const site = await startFlow((ctx, { effects }) => {
+    const pack = async () => {
+      for (let second = 0; second < 62; second++) await resolveAfter(ctx, 1_000, 0);
+      return effects.push("pack");
+    };
+    const ask = async () => (await ctx.task("load", () => 0)) || ctx.interrupt("size?");
+    return Promise.all([(async () => await ctx.waitForSignal("ok"))(), ctx.task("pack", pack), ask()]);
+  });
+  await site.ports.advance(62_000);
+  await answer(site, "large");
+  await site.signal("r", "ok", "ada");
+  expect([await resultOf(site), site.effects]).toEqual([["ada", 1, "large"], ["pack"]]);
 });
 
 test("a task that awaits an outer signal through a helper gets it", async () => {
