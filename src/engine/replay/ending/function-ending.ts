@@ -261,7 +261,7 @@ export class FunctionEnding {
     const error = this.closedError;
     for (const task of call.awaitingTasks ?? []) this.#endingOf(task).close({ thrown: error });
     call.awaited?.delete(call.promise);
-    call.promise.reject(error);
+    call.promise.reject(error, { staysObserved: true });
   }
 
   #unwindLater(call: Call): void {

@@ -520,6 +520,30 @@ test("a slow task beside a helper's signal and a question runs once", async () =
   expect([await resultOf(site), site.effects]).toEqual([["ada", 1, "large"], ["pack"]]);
 });
 
+test("a task that awaits another one only after its pause stores no fallback", async () => {
+  const thread = new TestThread();
+  const program: Program = async (ctx) => {
+    const approved = ctx.task("approve", () => ctx.interrupt("who?"));
+    const ship = ctx.task("ship", () => thread.delay(50).then(() => approved.catch(() => "nobody")));
+    await Promise.all([ctx.task("bill", async () => await approved), approved]);
+    return await ship;
+  };
+  await thread.run(program);
+  expect(await thread.answer(program, "ada")).toBe("ada");
+});
+
+test("a task that awaits a wait only after the function's failure stores no fallback", async () => {
+  const thread = new TestThread();
+  const program: Program = async (ctx) => {
+    const paid = ctx.waitForSignal("paid");
+    const ship = ctx.task("ship", () => thread.delay(50).then(() => paid.catch(() => "nobody")));
+    return (await Promise.all([ship, ctx.task("load", thread.actFlakily, "load")]))[0];
+  };
+  await expect(thread.run(program)).rejects.toThrow("outage");
+  await thread.run(program, null);
+  expect(await thread.answer(program, "ada")).toBe("ada");
+});
+
 test("a task that awaits an outer signal through a helper gets it", async () => {
   const site = await startFlow((ctx) => {
     const approved = (async () => await ctx.waitForSignal("ok"))();
