@@ -343,7 +343,9 @@ export class FunctionEnding {
       if (this.#refused.isEmpty) kernel.checks.checkSkippedCalls(kernel.log);
       return { thrown: mergeInterrupts(kernel, [...thrown.interrupts, ...held, ...(forChildren ?? [])]) };
     }
-    if ("thrown" in outcome && !isControlFlowException(thrown) && !this.isStopped) await kernel.failures.forget(thrown);
+    if ("value" in outcome || isControlFlowException(thrown) || this.isStopped) return outcome;
+    await kernel.failures.forget(thrown);
+    if (kernel.afterFailure) await kernel.afterFailure();
     return outcome;
   }
 

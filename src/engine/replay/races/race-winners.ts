@@ -2,7 +2,7 @@
  * Stores the winners of a workflow's observed races, because a plain timer takes its time again in a replay and a task does not.
  *
  * A winner is stored just before the function's next call, or before the outcome of a loser, which would win the replay after a crash. If
- * the function fails first, nothing has acted on that winner, and so a retry may get another.
+ * the function fails before that call, nothing has acted on the winner. It is then forgotten, so that a retry may get another.
  */
 import { patchRecordName } from "../../../storage/checkpoint/format/patch-records.ts";
 import { outsideBody } from "../../graph/nodes/body-context.ts";
@@ -28,6 +28,8 @@ export class RaceWinners {
   /** How many slots the races of each name have used. */
   readonly #counts: Map<string, number> = new Map();
   readonly #unsaved: Map<string, StoredWinner> = new Map();
+  /** The slots of the winners that have been stored, and that no call has followed yet. */
+  #unfollowed: string[] = [];
   /** The plain wins that this replay has yet to see again. */
   readonly #awaited: Set<StoredWinner> = new Set();
 
@@ -35,7 +37,13 @@ export class RaceWinners {
     this.#kernel = kernel;
     this.#ending = ending;
     kernel.beforeStore = ({ slot }) => {
-      if (!ending.isClosed && [...this.#unsaved.values()].some(({ losers }) => losers?.includes(slot))) this.save();
+      if (ending.isClosed || ![...this.#unsaved.values()].some(({ losers }) => losers?.includes(slot))) return;
+      this.#unfollowed.push(...this.#unsaved.keys());
+      this.#save();
+    };
+    kernel.afterFailure = () => {
+      const record = { name: patchRecordName, outcome: { value: true } };
+      return Promise.all(this.#unfollowed.map((slot) => kernel.log.save(forgottenMarkOf(slot), record, "waits")));
     };
   }
 
@@ -52,7 +60,7 @@ export class RaceWinners {
     this.#counts.set(hash, count + 1);
     const slot = log.currentSlot(formatSlot(hash, count));
     const stored = log.findResult(slot) as StoredWinner | undefined;
-    if (stored && log.isDiscarded(stored.after)) return this.open(name, calls);
+    if (stored && (log.isDiscarded(stored.after) || log.find(forgottenMarkOf(slot)))) return this.open(name, calls);
     if (stored) return { winner: stored.winner, onDecided: stored.plain ? this.#await(stored) : () => undefined };
     const onDecided = (winner: number, isPlain: boolean) => {
       const elapsedMs = Math.ceil(attempt.options.scope.ports.clock.monotonicMs() - openedMs);
@@ -62,8 +70,14 @@ export class RaceWinners {
     return { winner: undefined, onDecided };
   }
 
-  /** Call this before each call. A win by an outcome may wait for the next write, since a replay most likely repeats it anyway. */
-  save(): void {
+  /** Call this before each call. */
+  onCall(): void {
+    this.#unfollowed = [];
+    this.#save();
+  }
+
+  /** A win by an outcome may wait for the next write, since a replay most likely repeats it anyway. */
+  #save(): void {
     const kernel = this.#kernel;
     for (const [slot, value] of kernel.dryCalls ? [] : this.#unsaved)
       kernel.storeFirst(kernel.log.save(slot, { name: patchRecordName, outcome: { value } }, "waits", !value.plain));
@@ -93,4 +107,8 @@ export class RaceWinners {
       scheduleTurn();
     };
   }
+}
+
+function forgottenMarkOf(slot: string): string {
+  return formatSlot(hashName(["forgotten race", slot]), 0);
 }

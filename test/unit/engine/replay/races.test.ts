@@ -448,6 +448,26 @@ describe("the winner of a race with a timer", () => {
     await expect(thread.answer(release(dayMs))).rejects.toEqual(refusedWith("replay-race-changed"));
   });
 
+  test.each([
+    ["may change", false, "ask"],
+    ["stays", true, "late"],
+  ])("%s in a retry if its loser has ended during plain I/O", async (_, hasCall, winner) => {
+    const thread = new TestThread();
+    const release =
+      (fails: boolean): Program =>
+      async (ctx) => {
+        const asking = ctx.task("ask", thread.act, "ask", 2_000);
+        const first = await Promise.race([asking, resolveAfter(ctx, 300, "late")]);
+        await thread.delay(4_000);
+        if (hasCall) await ctx.task("tell", () => first);
+        if (fails) throw new Error("down");
+        return [first, ctx.interrupt("ok?")];
+      };
+    await expect(thread.run(release(true))).rejects.toThrow("down");
+    await thread.run(release(false), null);
+    expect([await thread.answer(release(false)), thread.effects]).toEqual([[winner, true], ["ask"]]);
+  });
+
   test("may change in a retry if no call has followed it", async () => {
     const thread = new TestThread();
     const timeout = (ctx: NodeRunContext) => resolveAfter(ctx, 300, 0).then(() => Promise.reject(new Error("late")));
