@@ -321,6 +321,14 @@ describe("a loser that hangs", () => {
     ]);
   });
 
+  test("is named in the run's log if it keeps the return back behind a timeout without a race", async () => {
+    const site = await startFlow(
+      (ctx) => new Promise((resolve, reject) => [hang(ctx), timer(ctx)].map((each) => each.then(resolve, reject))),
+    );
+    await site.ports.advance(60_000);
+    expect(warningsOf(site)).toEqual([expect.stringMatching(/task "ask".*replay-return-delayed/)]);
+  });
+
   test("is named in the run's log if it has calls of its own, and so keeps a question back", async () => {
     const site = await startFlow(
       async (ctx) => (await Promise.race([ctx.task("all", () => hang(ctx)), timer(ctx)])) ?? ctx.interrupt("price?"),
