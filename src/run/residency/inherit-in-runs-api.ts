@@ -1,6 +1,6 @@
 /** Gives the runs and schedules that a node creates through a runs API the residency rule and owner of its own run. */
 import { type Call, forward, forwardStream, interceptCalls, runOptionsOf, withMiddleware } from "../api/middleware.ts";
-import type { NewRunOptions, RuledRuns, RunsApi } from "../api/runs-api.ts";
+import type { JoinFrame, NewRunOptions, RuledRuns, RunsApi } from "../api/runs-api.ts";
 import { type AmbientRun, ambientRun, withoutAmbientRun } from "./ambient-run.ts";
 import { withInheritedOwner } from "./inherit-owner.ts";
 import { expandRule, intersectAllRules } from "./rule.ts";
@@ -14,7 +14,7 @@ export function inheritInRunsApi<Runs extends RunsApi | RuledRuns>(runs: Runs): 
       const parent = ambientRun();
       return parent ? withoutAmbientRun(() => forwardAsChild(runs, call, parent)) : forward(runs, call);
     },
-    stream: (call) => forwardStream(runs, call),
+    stream: (call) => (ambientRun() ? streamOutsideRun(runs, call) : forwardStream(runs, call)),
   });
   return { ...runs, ...inheriting };
 }
@@ -36,6 +36,20 @@ async function forwardAsChild(runs: RunsApi | RuledRuns, call: Call, parent: Amb
   const owned = withInheritedOwner(await parent.resolveOwner(), options);
   const run = target === runs ? withInheritedRule(parent, owned) : owned;
   return await forward(target, { ...call, request: withRunOptions(call, run) });
+}
+
+/** A generator continues in the async context of whoever asks for its next value, so each step has to leave the run. */
+async function* streamOutsideRun(runs: RunsApi, call: Call): AsyncGenerator<JoinFrame, void> {
+  const frames = withoutAmbientRun(() => forwardStream(runs, call)[Symbol.asyncIterator]());
+  try {
+    for (;;) {
+      const next = await withoutAmbientRun(() => frames.next());
+      if (next.done) return;
+      yield next.value;
+    }
+  } finally {
+    await withoutAmbientRun(() => frames.return?.());
+  }
 }
 
 function withRunOptions({ operation, request }: Call, run: NewRunOptions): Call["request"] {

@@ -13,14 +13,18 @@ import {
   START,
   StateGraph,
   tool,
+  workflow,
 } from "../../../../src/mod.ts";
+import { ambientRun } from "../../../../src/run/residency/ambient-run.ts";
 import { auditRun } from "../../../../src/run/residency/audit/audit-runs.ts";
 import { checkRequest } from "../../../../src/run/residency/outbound/check-request.ts";
 import { HostRegions } from "../../../../src/run/residency/outbound/host-regions.ts";
 import { maxAuditedHosts } from "../../../../src/run/residency/outbound/record-outbound-event.ts";
 import { toEmbeddingIndex } from "../../../../src/storage/long-term-store/langchain-embeddings.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { startRecordingServer } from "../../../support/recording-server.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 
@@ -139,6 +143,36 @@ test("leaves the requests of a custom saver alone", async () => {
   saver.commit = (batch) => fetch(database.url).then(() => commit(batch));
   expect(await runAndAudit(async () => {}, saver)).toMatchObject({ status: "succeeded", refusals: 0 });
   expect(database.requests).not.toEqual([]);
+});
+
+test("leaves a custom saver alone when a task signals, cancels, follows or invokes another run", async () => {
+  const saver = new MemorySaver({ region });
+  const guardedCalls: string[] = [];
+  for (const store of [saver, saver.waits]) {
+    for (const name of Object.getOwnPropertyNames(Object.getPrototypeOf(store))) {
+      const method: unknown = Reflect.get(store, name);
+      if (typeof method !== "function" || name === "constructor") continue;
+      Reflect.set(store, name, (...args: unknown[]) => {
+        if (ambientRun()?.residency) guardedCalls.push(name);
+        return method.apply(store, args);
+      });
+    }
+  }
+  const job = workflow({ name: "job", key: (key: string) => key }, (_: string, ctx) => ctx.waitForSignal("go"));
+  const order = workflow({ name: "order", concurrency: 1 }, (_: number, ctx) => ctx.waitForSignal("go"));
+  const manage = async (): Promise<string[]> => {
+    await app.graphs.job.submit("k", { runId: "job" });
+    const invoked = app.graphs.order.invoke(0, { threadId: "order", runId: "order" });
+    await vi.waitFor(async () => expect(await app.runs.get("order")).toMatchObject({ status: "interrupted" }));
+    await app.graphs.order.signal("order", "go");
+    await invoked;
+    await collect(app.runs.join("order"));
+    return await app.graphs.job.cancel({ key: "k" });
+  };
+  const main = workflow("main", (_: number, ctx) => ctx.task("manage", manage));
+  const app = await inApp({ job, order, main }, saver, undefined, { region });
+  expect(await app.graphs.main.invoke(0, { threadId: "main", residency: "eu" })).toEqual(["job"]);
+  expect(guardedCalls).toEqual([]);
 });
 
 test("the table gives models, MCP servers and embeddings their region, also without the guard", async () => {
