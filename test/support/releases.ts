@@ -1,9 +1,10 @@
 /** The released versions, whose sources come from this repository's history. */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { execFileSync, spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { withInstallLock } from "../../scripts/install-lock.ts";
+import { npmCommand } from "../../scripts/locked.ts";
 import { root } from "./imports.ts";
 
 const commits = {
@@ -34,6 +35,26 @@ export function checkoutRelease(release: Release): string {
   completeAppRegistry();
   withInstallLock(`release-${release}`, () => {
     if (!existsSync(folder)) renameSync(extractRelease(release), folder);
+  });
+  return folder;
+}
+
+/** Returns the folder of a release's npm package, which its own scripts have built and packed. It lacks only the console. */
+export function unpackRelease(release: Release): string {
+  const folder = join(releasesFolder, `${release}-package`);
+  withInstallLock(`release-${release}-package`, () => {
+    if (existsSync(folder)) return;
+    const cwd = extractRelease(release);
+    symlinkSync(join(root, "node_modules"), join(cwd, "node_modules"));
+    // This build checks no types, which may have changed in this checkout's dependencies.
+    const build = `const { ok, output } = await (await import("./scripts/build.ts")).buildIfNeeded();
+      if (!ok) throw new Error(output);`;
+    execFileSync(process.execPath, ["--input-type=module", "--eval", build], { cwd, stdio: "pipe" });
+    const [npm, ...args] = npmCommand();
+    execFileSync(npm, [...args, "pack", "--ignore-scripts", "--silent"], { cwd });
+    execFileSync("tar", ["-xzf", `agentmatic-${release}.tgz`], { cwd });
+    renameSync(join(cwd, "package"), folder);
+    rmSync(cwd, { recursive: true });
   });
   return folder;
 }

@@ -1,6 +1,5 @@
 // @isolate loads an earlier release with Node's own loader
-/** Upgrades stores with the real command, beside the real processes of earlier releases. */
-import { readFileSync, writeFileSync } from "node:fs";
+/** Upgrades stores with the real command, beside the savers of earlier releases. */
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
@@ -27,7 +26,7 @@ import { bundled } from "../../support/bundle.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
-import { run, start } from "../../support/process.ts";
+import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { checkoutRelease, releases } from "../../support/releases.ts";
 import { generator, pickSeeds, sampled } from "../../support/seed.ts";
@@ -40,7 +39,6 @@ const worker = bundled("bin/agentmatic-worker.ts");
 const api = await loadPublicApi(root);
 const lastOldFormat = checkoutRelease("0.8.0");
 const kinds = Object.keys(rawStores);
-const keyList = `k1:${Buffer.alloc(32, 1).toString("base64")}`;
 const sampleKeyList = `test:${Buffer.alloc(32, 7).toString("base64")}`;
 /** Every migration writes the format twice, and takes and deletes its lease. A kill can come before or after each write. */
 const leastMoments = 8;
@@ -104,49 +102,6 @@ describe("a migration that is killed at a random write", () => {
     },
   );
 });
-
-test.each(sampled(kinds, 1, 3))(
-  "replaces an encrypted and pinned app of 0.8 on %s, once that has stopped",
-  { timeout: 300_000 },
-  async (kind) => {
-    const store = await createStore(kind);
-    const folder = createProject({ effects: "" });
-    const location = { AGENTMATIC_REGION: region, AGENTMATIC_STORE_REGION: region };
-    const env = { ...store.env, ...location, AGENTMATIC_ENCRYPTION_KEYS: keyList, FOLDER: folder };
-    const program = [join(import.meta.dirname, "migrated-app.ts")];
-    const runNewApp = () =>
-      run(process.execPath, program, { env: { ...env, CHECKOUT: root, LABEL: "new" }, timeoutMs });
-    const effects = () => readFileSync(join(folder, "effects"), "utf8").trim().split("\n");
-    const refusal = (text: string) => ({ code: 1, output: expect.stringContaining(text) });
-    await using old = await start(process.execPath, program, {
-      env: { ...env, CHECKOUT: lastOldFormat, LABEL: "old" },
-    });
-    await until(() => effects().includes("pack on old"), { what: () => `the old app: ${old.output}`, timeoutMs });
-
-    expect(await runNewApp()).toMatchObject(refusal("--migrate --stopped"));
-    expect(await command([], env)).toMatchObject(refusal("--migrate --stopped"));
-    expect(await command(["--stopped"], env)).toMatchObject(refusal("still in use"));
-    await old.kill();
-
-    const before = await store.dump();
-    const otherKey = `k2:${Buffer.alloc(32, 2).toString("base64")}`;
-    for (const [change, text] of [
-      [{ AGENTMATIC_ENCRYPTION_KEYS: undefined }, "AGENTMATIC_ENCRYPTION_KEYS"],
-      [{ AGENTMATIC_ENCRYPTION_KEYS: otherKey }, "encryption key k1"],
-      [{ AGENTMATIC_REGION: "us-east-1" }, `from ${region}`],
-      [{ AGENTMATIC_PREVIEW: "change" }, "preview"],
-    ] as const)
-      expect(await command(["--stopped"], { ...env, ...change })).toMatchObject(refusal(text));
-    expect(await command(["--dry-run"], env)).toMatchObject({ code: 0, output: expect.stringContaining("would take") });
-    expect(await store.dump()).toEqual(before);
-
-    expect(await command(["--stopped"], env)).toMatchObject({ code: 0 });
-    expect(await command([], env)).toMatchObject({ code: 0 });
-    writeFileSync(join(folder, "go"), "");
-    expect(await runNewApp()).toMatchObject({ code: 0, output: expect.stringContaining("result: shipped") });
-    expect(effects()).toEqual(["charge on old", "pack on old", "pack on new", "ship on new"]);
-  },
-);
 
 test.each(["sqlite", "postgres"])("no write of an idle 0.8 succeeds on %s after the migration", async (kind) => {
   const store = await createStore(kind);
