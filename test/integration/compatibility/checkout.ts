@@ -50,9 +50,13 @@ export async function importFrom(checkout: string, file: string) {
   return createRequire(import.meta.url)(resolve(checkout, file));
 }
 
-/** Reads what `record-release.ts` recorded from a release. Never edit these files to make a test pass. */
-export function readFixture(release: Release, name: string): string {
-  return gunzipSync(readFileSync(join(root, "test", "fixtures", `release-${release}`, name))).toString();
+/** The stores as `record-release.ts` recorded them before the first release with their format. */
+export const formatSample = "format-6";
+
+/** Reads what `record-release.ts` has recorded. Never edit these files to make a test pass. */
+export function readFixture(source: Release | typeof formatSample, name: string): string {
+  const folder = source === formatSample ? source : `release-${source}`;
+  return gunzipSync(readFileSync(join(root, "test", "fixtures", folder, name))).toString();
 }
 
 export async function loadPublicApi(checkout: string, entries: readonly string[] = allEntries): Promise<PublicApi> {

@@ -15,7 +15,7 @@ import { migrate } from "../../support/migrate.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
 import { migrateWithStop } from "../../support/stop-after.ts";
-import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
+import { formatSample, importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import { expectSameHistories } from "./expect-same-histories.ts";
 import {
   createSampleApp,
@@ -46,10 +46,11 @@ const copyTargets: Readonly<Record<string, readonly string[]>> = {
   sqlite: ["sqlite", "postgres"],
   postgres: ["sqlite", "postgres"],
 };
-const dumps = releases.flatMap((release, index) => {
+const releaseDumps = releases.flatMap((release, index) => {
   const inFull = ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)];
   return ["sqlite", ...servers].map((name) => [name, release, inFull.includes(name)] as const);
 });
+const dumps = [...releaseDumps, ...["sqlite", ...servers].map((name) => [name, formatSample, false] as const)];
 
 // Every dump is migrated and finishes its runs. Only a sample gets the slower tests.
 describe.each(dumps)("%s data written by %s", (name, release, isSampled) => {
