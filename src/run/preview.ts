@@ -2,7 +2,11 @@
 
 import { AgentmaticError } from "../errors.ts";
 import type { Logger } from "../ports.ts";
-import { findNetlifyContext, readEnvironmentVariable as read } from "../util/optional-runtime-apis.ts";
+import {
+  findNetlifyContext,
+  isVariableHidden,
+  readEnvironmentVariable as read,
+} from "../util/optional-runtime-apis.ts";
 import { hashJson } from "./request/metadata.ts";
 
 export interface Preview {
@@ -14,24 +18,39 @@ export interface Preview {
 
 const override = "If it is not a preview, or has a store of its own, set AGENTMATIC_BACKGROUND=true";
 const netlifyPreviewContext = /^(deploy-preview|branch-deploy)$/;
+/** The variables by which platforms mark a preview. Each comes with a pattern for its value, and the variables that may name the preview. */
+const platformMarks: readonly (readonly [variable: string, pattern: RegExp, ...nameVariables: string[]])[] = [
+  ["VERCEL_ENV", /^preview$/, "VERCEL_GIT_COMMIT_REF", "VERCEL_URL"],
+  ["IS_PULL_REQUEST", /^true$/, "RENDER_GIT_BRANCH", "RENDER_SERVICE_ID"],
+  // A review app that was created by hand has no pull request number.
+  ["HEROKU_BRANCH", /./],
+  ["HEROKU_PR_NUMBER", /./],
+  // Railway marks the environment of a pull request only by its name, such as `shop-pr-7` or `pr-1a2b3c-7`.
+  ["RAILWAY_ENVIRONMENT_NAME", /(^|-)pr-([\da-f]+-)?\d+$/],
+  ["DENO_TIMELINE", /^(git-branch|preview)\//],
+  ["CONTEXT", netlifyPreviewContext, "BRANCH"],
+];
 const loggedNames: Set<string> = new Set();
 
 /** Returns undefined in any other process, and with `AGENTMATIC_BACKGROUND=true`. */
 export function findPreview(): Preview | undefined {
-  if (/^["']?(true|1|yes|on)\b/i.test(read("AGENTMATIC_BACKGROUND") ?? "")) return undefined;
-  return (
-    recognize("AGENTMATIC_PREVIEW", /^(?!(false|0|no|off)$)/i, "AGENTMATIC_PREVIEW") ??
-    recognize("VERCEL_ENV", /^preview$/, "VERCEL_GIT_COMMIT_REF", "VERCEL_URL") ??
-    recognize("IS_PULL_REQUEST", /^true$/, "RENDER_GIT_BRANCH", "RENDER_SERVICE_ID") ??
-    // A review app that was created by hand has no pull request number.
-    recognize("HEROKU_BRANCH", /./, "HEROKU_BRANCH") ??
-    recognize("HEROKU_PR_NUMBER", /./, "HEROKU_PR_NUMBER") ??
-    // Railway marks the environment of a pull request only by its name, such as `shop-pr-7` or `pr-1a2b3c-7`.
-    recognize("RAILWAY_ENVIRONMENT_NAME", /(^|-)pr-([\da-f]+-)?\d+$/, "RAILWAY_ENVIRONMENT_NAME") ??
-    recognize("DENO_TIMELINE", /^(git-branch|preview)\//, "DENO_TIMELINE") ??
-    recognize("CONTEXT", netlifyPreviewContext, "BRANCH") ??
-    recognizeNetlifyFunction()
-  );
+  if (isDeclaredProduction()) return undefined;
+  let preview = recognize("AGENTMATIC_PREVIEW", /^(?!(false|0|no|off)$)/i);
+  for (const mark of platformMarks) preview ??= recognize(...mark);
+  return preview ?? recognizeNetlifyFunction();
+}
+
+/**
+ * Throws `FailedPrecondition` if Deno hides every platform's mark, and no setting says whether this is a preview. Taking it for
+ * production could execute production's runs with unreleased code. A preview cannot share a store in memory or in a file.
+ */
+export function checkPreviewIsKnown(store: { readonly kind: string }): void {
+  if (store.kind === "memory" || store.kind === "sqlite") return;
+  if (read("AGENTMATIC_PREVIEW") !== undefined || isDeclaredProduction()) return;
+  const variables = platformMarks.map(([variable]) => variable);
+  if (!variables.every(isVariableHidden)) return;
+  const text = `Deno hides the variables that mark a preview deployment. Add your platform's to --allow-env (one of ${variables.join(", ")}), or set AGENTMATIC_PREVIEW=false if you deploy no previews.`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { field: "AGENTMATIC_PREVIEW" } });
 }
 
 /** Says once in each process that it is a preview. */
@@ -54,6 +73,10 @@ export function checkMayMigrate(store: string): void {
 /** Hashes the name of a key or limit. A preview gets its own hash, so that it never waits for or replaces production's runs. */
 export function hashInPreview(name: string | string[], preview: string | undefined): string {
   return hashJson(preview === undefined ? name : { preview, name }, 32);
+}
+
+function isDeclaredProduction(): boolean {
+  return /^["']?(true|1|yes|on)\b/i.test(read("AGENTMATIC_BACKGROUND") ?? "");
 }
 
 function recognize(variable: string, pattern: RegExp, ...nameVariables: string[]): Preview | undefined {

@@ -8,7 +8,7 @@
  */
 
 import { AgentmaticError } from "../errors.ts";
-import { checkMayMigrate } from "../run/preview.ts";
+import { checkMayMigrate, checkPreviewIsKnown } from "../run/preview.ts";
 import { readDocumentVersion } from "../run/store/document-scans-and-updates.ts";
 import { formatAccessOf, setUpStore } from "../storage/checkpoint/custom-saver-format.ts";
 import { migratingFormat, storeFormat } from "../storage/checkpoint/store-format.ts";
@@ -53,7 +53,10 @@ export async function migrateStore(
     if (!dryRun) await setUpStore(saver);
     return { format, counts: [], readMs: 0 };
   }
-  if (!dryRun) checkMayMigrate(`The ${saver.kind} store`);
+  if (!dryRun) {
+    checkPreviewIsKnown(saver);
+    checkMayMigrate(`The ${saver.kind} store`);
+  }
   await checkIsNoUnfinishedCopy(context);
   await options.check?.();
   const abandonedLease = (await readDocumentVersion(saver, migrationLeaseKey)) ?? null;

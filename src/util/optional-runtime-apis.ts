@@ -56,6 +56,11 @@ export function checkSettingIsReadable(variable: string): void {
   throw new AgentmaticError("FailedPrecondition", text, { details: { field: variable } });
 }
 
+/** True if Deno would have to ask for permission to read the variable. */
+export function isVariableHidden(variable: string): boolean {
+  return !isGranted({ name: "env", variable });
+}
+
 const netlifyContexts: WeakMap<object, NetlifyContext> = new WeakMap();
 
 /** Netlify describes a function's deploy only inside a request. Outside one, this returns what an earlier call has found. */

@@ -23,7 +23,8 @@ test.each<[StoreKind, (folder: string) => readonly string[]]>([
   ["s3", (folder) => [`--allow-read=${root}`, `--allow-write=${folder}/execution-log`, "--allow-sys=osRelease"]],
 ])("a worker runs on %s with the documented permissions", async (kind, files) => {
   await using cluster = await Cluster.open(kind);
-  const env = kind === "s3" ? "--allow-env" : `--allow-env=${settings}${kind === "postgres" ? ",PG*" : ""}`;
+  const variables = { sqlite: "", redis: ",IS_PULL_REQUEST", postgres: ",IS_PULL_REQUEST,PG*" };
+  const env = kind === "s3" ? "--allow-env" : `--allow-env=${settings}${variables[kind as keyof typeof variables]}`;
   const permissions = ["--no-prompt", "--allow-net", env, ...files(cluster.folder)];
   const runtime: Runtime = {
     name: "deno",

@@ -7,6 +7,7 @@ import { findPreview } from "../../../src/run/preview.ts";
 import { decodeCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import { outsideRequest } from "../../../src/util/outside-request.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 
 afterEach(() => void vi.unstubAllEnvs().unstubAllGlobals());
 
@@ -37,6 +38,22 @@ test.each([{ AGENTMATIC_PREVIEW: "false" }, { IS_PULL_REQUEST: "false" }, { HERO
     expect(findPreview()).toBeUndefined();
   },
 );
+
+test.each([
+  ["postgres", "", {}, false],
+  ["postgres", "IS_PULL_REQUEST", {}, true],
+  ["postgres", "", { AGENTMATIC_PREVIEW: "false" }, true],
+  ["postgres", "", { AGENTMATIC_BACKGROUND: "true" }, true],
+  ["sqlite", "", {}, true],
+])("on %s, if Deno shows only our settings and %j, a coordinator with %j starts: %s", (kind, listed, env, starts) => {
+  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+  const saver = Object.assign(new MemorySaver(), { kind });
+  const isGranted = (variable: string) => variable.startsWith("AGENTMATIC_") || variable === listed;
+  const querySync = ({ variable = "*" }) => ({ state: isGranted(variable) ? "granted" : "prompt" });
+  vi.stubGlobal("Deno", { permissions: { querySync } });
+  if (starts) expect(new RunScope(saver).preview).toBeUndefined();
+  else expect(() => new RunScope(saver)).toThrow(errorWith("FailedPrecondition", { field: "AGENTMATIC_PREVIEW" }));
+});
 
 test("reads the stored marks of a preview", () => {
   const { spec, catalog } = JSON.parse(

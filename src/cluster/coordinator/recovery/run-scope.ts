@@ -1,4 +1,4 @@
-import { findPreview } from "../../../run/preview.ts";
+import { checkPreviewIsKnown, findPreview } from "../../../run/preview.ts";
 import type { RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { loadThreadRuns } from "../../../storage/retention/deletion/cleanup-eligibility.ts";
@@ -26,6 +26,7 @@ export class RunScope {
   readonly #saver: Saver;
 
   constructor(saver: Saver) {
+    checkPreviewIsKnown(saver);
     this.#saver = saver;
   }
 
