@@ -71,6 +71,10 @@ afterAll(() => stack.disposeAsync());
 afterEach(async () => {
   expect(ui.errors.splice(0)).toEqual([]);
   effects.length = 0;
+  // A test may end before the response to its last action arrives. The reloaded page would then cover buttons with a notice about it.
+  await ui.page.evaluate(
+    "for (const key of Object.keys(sessionStorage)) if (key.includes('unconfirmed')) sessionStorage.removeItem(key)",
+  );
   await ui.page.reload();
 });
 
