@@ -5,6 +5,7 @@
  */
 
 import type { RunSpec } from "../../run/run-record.ts";
+import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
 import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { timerPrefix } from "../../run/store/timer-documents.ts";
@@ -54,7 +55,8 @@ async function planConversion({ document, context }: OldDocument): Promise<(() =
   const moved = await moveToFirstRecord(saver, timer);
   if (!moved) return undefined;
   const value = new TextEncoder().encode(JSON.stringify(moved));
-  return () => saver.putDocument({ key: document.key, version: ports.ids.next(), expected: document.version, value });
+  const key = document.key as DocumentKey;
+  return () => writeDocument(saver, { key, version: ports.ids.next(), expected: document.version, value });
 }
 
 /** Returns undefined unless the timer has a task for a later record of a chain. */
