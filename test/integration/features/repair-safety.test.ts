@@ -8,15 +8,20 @@ import { applyRepairs, createApp, previewRepairs } from "../../../adapters/app/m
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type NodeContext, type Saver, type WorkflowContext, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { withMiddleware } from "../../../src/run/api/middleware.ts";
 import { describeRetryPreview } from "../../../src/run/api/repair/describe-retry-preview.ts";
 import type { RepairRequest } from "../../../src/run/api/repair/repair-runs.ts";
 import { summarizeRepairs } from "../../../src/run/api/repair/summarize-repairs.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { errorGroupOf } from "../../../src/run/errors/error-group.ts";
+import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
+import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
+import { createDeployment } from "./job-apps.ts";
 
 async function start<Graphs extends object>(graphs: Graphs, store: string | Saver = "memory:") {
   const app = createApp({ graphs, store, logger: { log() {} } });
@@ -279,4 +284,38 @@ it.each<[string, object]>([
   ["where.waitingFor", { waitingFor: [] }],
 ])("a repair refuses %s without a value", async (field, where) => {
   await expect(previewRepairs({} as RunsApi, { action: "cancel", where })).rejects.toEqual(invalidField(field));
+});
+
+it("refuses the retry of a replaced run on a large store without an index, just after another retry", async () => {
+  const { ports, start, openStore } = createDeployment();
+  const saver = openStore();
+  for (let count = 0; count < 1_001; count++) {
+    const run = await admitRun(saver);
+    await saver.updateRun(run.spec.runId, end(run, "cancelled", { checkpointId: null }));
+  }
+  const store = overrideMethods<Saver>(saver, {
+    searchIndex: undefined,
+    async listRuns(query) {
+      if (!query.threadId && !query.statuses) await sleep(ports.timers, 1_000);
+      return await saver.listRuns(query);
+    },
+  });
+  let isDown = true;
+  const synced: string[] = [];
+  const sync = workflow({ name: "sync", key: (id: string) => id[0]!, debounceMs: 1_000 }, (id: string, ctx) =>
+    ctx.task({ name: "sync", retry: { maxAttempts: 1 } }, () => {
+      if (isDown) throw new Error("The service is down");
+      synced.push(id);
+    }),
+  );
+  const app = await start({ sync }, { store });
+  for (const runId of ["a1", "b1"]) await ports.settle(app.graphs.sync.submit(runId, { runId }));
+  await ports.advance(3_000);
+  isDown = false;
+  await ports.settle(app.runs.retry("a1"));
+  await ports.settle(app.graphs.sync.submit("b2").then((run) => run.result()));
+  await ports.advance(500);
+
+  await expect(ports.settle(app.runs.retry("b1"))).rejects.toEqual(errorWith("FailedPrecondition"));
+  expect(synced).toEqual(["a1", "b2"]);
 });

@@ -31,8 +31,8 @@ const scans: WeakMap<Saver, { readonly positions: LastPositions; readonly untilM
 /** @param place The run's place in its key's line. */
 export async function readLaterRuns(saver: Saver, ports: Ports, run: RunRecord, place: Place): Promise<LaterRuns> {
   const store = storeOf<Saver>(saver, run.spec.threadId);
-  const positions = store.searchIndex ? await searchKey(store, run, place) : await scanKeys(store, ports);
-  // The line also has the runs that a reused scan has missed. Its length is small only if its runs replace each other.
+  const positions = store.searchIndex ? await searchKey(store, run, place) : await scanKeys(store, ports, place);
+  // The line also has the runs that have arrived during a scan. Its length is small only if its runs replace each other.
   if (place.replaces) for (const other of await listKeyRuns(saver, place.line)) addRun(positions, other);
   const { replacing = 0, succeeded = 0 } = positions.get(place.line) ?? {};
   return { isSuperseded: replacing > place.position, hasSucceeded: succeeded > place.position };
@@ -49,11 +49,14 @@ async function searchKey(store: Saver, { spec }: RunRecord, { line }: Place): Pr
   return positions;
 }
 
-/** A repair asks for each of its runs, so without reuse, it would read a large store once per run. */
-async function scanKeys(store: Saver, { clock }: Ports): Promise<LastPositions> {
+/**
+ * A repair asks for each of its runs, so without reuse, it would read a large store once per run. A key whose runs replace each other
+ * needs a new scan, because a run that an earlier one has missed would forbid the retry. For any other key, it only adds a warning.
+ */
+async function scanKeys(store: Saver, { clock }: Ports, { replaces }: Place): Promise<LastPositions> {
   const startMs = clock.monotonicMs();
   const earlier = scans.get(store);
-  if (earlier && startMs < earlier.untilMs) return earlier.positions;
+  if (earlier && !replaces && startMs < earlier.untilMs) return earlier.positions;
   const positions: LastPositions = new Map();
   let count = 0;
   for await (const run of eachRun(store, { limit: runsPerPage, omitInput: true, strict: false })) {
