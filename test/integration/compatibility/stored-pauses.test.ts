@@ -568,6 +568,8 @@ async function leaveRuns(site: Site, names: readonly string[]) {
   const old = await site.start(released);
   await Promise.all(names.map((id) => leaveRun(site, old, id)));
   await until(async () => (await old.runs.get("held-2")).status === "cancelled", { what: "the cancellation" });
+  // Release 0.8 may need a slot to hold the remaining runs again.
+  for (const id of ["held-1", "held-3"]) await new Driver(old, "holds", site.log).untilHeld(id);
   await old.graphs.job.submit({ id: "filler", steps: ["hang"] }, { runId: "filler" });
   await new Driver(old, "filler", site.log).hang();
   for (const id of names.filter((each) => situations[each]!.queue)) {
