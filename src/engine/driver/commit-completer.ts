@@ -28,6 +28,7 @@ import { storeResumeStart } from "../../storage/waits/resumes/resume-aliases.ts"
 import { callStore } from "../journal/infrastructure-error.ts";
 import type { CommitHooks } from "../journal/store-journal.ts";
 import type { Assignment } from "./attempt-request.ts";
+import type { HeldLease } from "./lease-keeper.ts";
 import { buildPause, type PausingRun } from "./waits/build-pause.ts";
 
 type Step = Pick<StoredCheckpoint, "writes">;
@@ -44,14 +45,16 @@ export class CommitCompleter implements CommitHooks {
   readonly #run: PausingRun;
   readonly #head: Claim["head"];
   readonly #assignment: Assignment;
+  readonly #lease: HeldLease;
   #isAccepted = false;
   #pausedStep: Step = { writes: [] };
 
-  constructor(run: PausingRun, { head }: Claim, assignment: Assignment) {
+  constructor(run: PausingRun, { head }: Claim, assignment: Assignment, lease: HeldLease) {
     const { source, kind, isApplied } = assignment.request;
     this.#run = run;
     this.#head = head;
     this.#assignment = assignment;
+    this.#lease = lease;
     this.mayReplacePause = source === "submission" && kind !== "update" && !isApplied && head.commitId !== null;
     this.mayGetAnswers = source !== "submission";
   }
@@ -102,6 +105,7 @@ export class CommitCompleter implements CommitHooks {
       finish = { ...finish, outcome: { ...finish.outcome, checkpointId: this.#head.checkpointId } };
     await mailbox.storeDiscarded();
     this.finish = finish;
+    if (finish?.pause) this.#lease.expectRelease?.();
     // A retry applies an answer that the failed run has not read.
     const { resume } = this.#assignment;
     const isKept = this.hasUnreadResume && resume?.questions && finish?.status !== "cancelled";

@@ -8,6 +8,7 @@ import {
   StateGraph,
   workflow,
 } from "../../../../src/mod.ts";
+import { sleep } from "../../../../src/ports.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { Site } from "../../../support/site.ts";
 import { dayMs, type Program, refusedWith, TestThread } from "./test-thread.ts";
@@ -275,6 +276,28 @@ describe("a loser that hangs", () => {
     await answer(site, "yes");
     expect(await resultOf(site)).toEqual(["40", 1, "yes"]);
     expect(await mailOf(site)).toEqual([]);
+  });
+
+  test("outlives a question if the store refuses a lease renewal just after the pause", async () => {
+    const site = new Site();
+    const store = site.options.store as MemorySaver;
+    const commit = store.commit.bind(store);
+    store.commit = async (commits) => {
+      const results = await commit(commits);
+      if (commits.some(({ finish }) => finish?.pause)) await sleep(site.ports.timers, 5_000);
+      return results;
+    };
+    let starts = 0;
+    const flow = workflow("flow", async (_: unknown, ctx) => {
+      const asking = ctx.task("ask", () => resolveAfter(ctx, 100_000, ++starts));
+      await Promise.race([asking, resolveAfter(ctx, 300, "late")]);
+      return [ctx.interrupt("Wait for it?"), await asking];
+    });
+    await site.deploy({ flow });
+    await site.submit("r");
+    await site.ports.advance(200_000);
+    await answer(site, "yes");
+    expect(await resultOf(site)).toEqual(["yes", 1]);
   });
 
   test("does not keep a question back with only a checkpointer", async () => {
