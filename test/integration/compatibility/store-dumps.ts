@@ -80,6 +80,8 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
     cleanup.defer(() => client.destroy());
     // Keeps strings searchable in a dump.
     await client.configSet("rdbcompression", "no");
+    // Keeps a hash's fields in their order of insertion. In a hash table, even a read can reorder them, and so change the dump.
+    await client.configSet("hash-max-ziplist-value", "1000000");
     const binary = client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer });
     return {
       env: { AGENTMATIC_STORE: url },
