@@ -24,7 +24,7 @@ test("the quick tier has the smoke tests, and no slow file", () => {
 });
 
 test.each([
-  ["Postgres", "test/integration/features/time-travel.test.ts"],
+  ["Postgres", "test/integration/features/graphs/time-travel.test.ts"],
   ["Redis beside a type", "test/integration/conformance/redis/cluster-failover.test.ts"],
   ["a store by its name", "test/integration/data/calls-during-close.test.ts"],
   ["a package in tools/", "test/unit/engine/picture/mermaid.test.ts"],

@@ -21,7 +21,7 @@ it("runs on a release without RunControl", async () => {
   expect(Object.keys(await import("@langchain/langgraph"))).not.toContain("RunControl");
 });
 
-await import("./hosted-claims.test.ts");
-await import("./hosted-graph-interrupts.test.ts");
-await import("./hosted-graph-retries.test.ts");
-await import("./hosted-residency.test.ts");
+await import("./hosted/hosted-claims.test.ts");
+await import("./hosted/hosted-graph-interrupts.test.ts");
+await import("./hosted/hosted-graph-retries.test.ts");
+await import("./hosted/hosted-residency.test.ts");

@@ -1,5 +1,5 @@
 /**
- * Size limits for request fields, enforced by `checkRequest`. `test/integration/rpc/request-field-limits.test.ts` fails if a field in `proto/`
+ * Size limits for request fields, enforced by `checkRequest`. `test/integration/rpc/wire/request-field-limits.test.ts` fails if a field in `proto/`
  * has no limit. The limits are a table because protovalidate's interpreter is slower and would enlarge edge bundles, and its
  * annotations would burden generated clients.
  *

@@ -1,4 +1,4 @@
-/** The rules of `durableTurn`. test/e2e/runtime/turn.test.ts kills real processes. */
+/** The rules of `durableTurn`. test/e2e/runtime/apps/turn.test.ts kills real processes. */
 import * as ai from "ai";
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";

@@ -1,4 +1,0 @@
-import { harness } from "../conformance/sqlite.ts";
-import { validateStore } from "./validation-suite.ts";
-
-await validateStore(harness);

@@ -1,0 +1,4 @@
+import { harness } from "../../conformance/memory.ts";
+import { validateStore } from "../validation-suite.ts";
+
+await validateStore(harness);

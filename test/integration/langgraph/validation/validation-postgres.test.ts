@@ -1,0 +1,4 @@
+import { harness } from "../../conformance/postgres.ts";
+import { validateStore } from "../validation-suite.ts";
+
+await validateStore(harness);

@@ -1,0 +1,4 @@
+import { harness } from "../../conformance/redis.ts";
+import { validateStore } from "../validation-suite.ts";
+
+await validateStore(harness);
