@@ -1,6 +1,7 @@
 /** Decides how a function ends. Once it returns, pauses or fails it is closed: its running calls finish, and no new one starts. */
 import { AgentmaticError } from "../../../errors.ts";
 import { allowUnhandled } from "../../../run/globals/allowed-rejections.ts";
+import { copyData } from "../../../util/copy-data.ts";
 import { GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { originalError } from "../../records/calls/stored-error.ts";
 import { InvalidResumeValue } from "../../records/requests/resume-validation.ts";
@@ -46,6 +47,8 @@ export class FunctionEnding {
   readonly #refused: RefusedCalls;
   /** Set while a workflow that has returned waits for its tasks. Call it to end the wait, with a task's failure if there is one. */
   #finishReturn: ((failure: Outcome | undefined) => void) | undefined;
+  /** Copies the workflow's result, because the `catch` block of a call that the return cancels could still change it. */
+  #copyResult: (() => void) | undefined;
 
   constructor(kernel: KernelState, endingOf: (attempt: TaskAttempt) => FunctionEnding) {
     this.#kernel = kernel;
@@ -115,7 +118,11 @@ export class FunctionEnding {
     unawaited.onReturn();
     return new Promise((resolve) => {
       this.#onEnded = resolve;
-      this.#finishReturn = (failure) => resolve(this.#settleNow(failure ?? outcome));
+      let copy: Outcome | undefined;
+      this.#copyResult = () => {
+        copy ??= { value: copyData(outcome.value) };
+      };
+      this.#finishReturn = (failure) => resolve(this.#settleNow(failure ?? copy ?? outcome));
       // The rest of this tick may start further tasks.
       if (unawaited.hasRejections) scheduleTurn();
       else inOwnTick(() => this.finishReturnIfDue() || scheduleTurn());
@@ -131,6 +138,7 @@ export class FunctionEnding {
       unawaited!.limitWaitForLosers(this.#kernel.scheduleTurn);
       return false;
     }
+    if (!failure && this.#kernel.open.count > 0) this.#copyResult!();
     if (!failure && unawaited!.cancelNextLoser()) this.#kernel.scheduleTurn();
     else this.#finishReturn(failure ?? unawaited!.loserFailure);
     return true;

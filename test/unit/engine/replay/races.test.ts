@@ -218,6 +218,25 @@ describe("a loser that hangs", () => {
     expect(await new TestThread().run(program)).toBe("list price");
   });
 
+  test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
+    ["a task", (ctx) => hang(ctx)],
+    ["a signal", (ctx) => ctx.waitForSignal("price")],
+  ])("cannot change the result by catching the cancellation of %s", async (_, ask) => {
+    const program: Program = async (ctx) => {
+      const quote = { status: "pending" };
+      const fill = async () => {
+        try {
+          await ask(ctx);
+        } catch {
+          quote.status = "failed";
+        }
+      };
+      await Promise.race([fill(), ctx.task("list price", () => resolveAfter(ctx, 300, 0))]);
+      return quote;
+    };
+    expect(await new TestThread().run(program)).toEqual({ status: "pending" });
+  });
+
   test.each(races)("does not block a later signal: %s", async (_, race) => {
     const site = await startFlow(async (ctx) => (await race(ctx)) ?? (await ctx.waitForSignal("price")));
     await site.signal("r", "price", "40");
