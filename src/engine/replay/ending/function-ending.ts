@@ -129,7 +129,7 @@ export class FunctionEnding {
     });
   }
 
-  /** Closes a workflow that has returned, if its tasks have ended or one has failed. Returns whether this has used up the turn. */
+  /** Closes a workflow that has returned, if its tasks have ended or one has failed. Returns whether it has. */
   finishReturnIfDue(): boolean {
     const { unawaited } = this.#kernel;
     if (!this.#finishReturn) return false;
@@ -139,8 +139,7 @@ export class FunctionEnding {
       return false;
     }
     if (!failure && this.#kernel.open.count > 0) this.#copyResult!();
-    if (!failure && unawaited!.cancelNextLoser()) this.#kernel.scheduleTurn();
-    else this.#finishReturn(failure ?? unawaited!.loserFailure);
+    this.#finishReturn(failure);
     return true;
   }
 

@@ -170,30 +170,6 @@ describe("a loser that hangs", () => {
     expect(sent).toEqual(["ada", "bob"]);
   });
 
-  test.each<[string, Program]>([
-    ["a timer has beaten an async function", (ctx) => Promise.race([inTwoSteps(ctx), timer(ctx)])],
-    ["a sleep has beaten a timer", (ctx) => Promise.race([ctx.sleep(300), resolveAfter(ctx, dayMs, 0)])],
-    ["a task has won", (ctx) => Promise.race([resolveAfter(ctx, dayMs, 0), ctx.task("price", () => 1)])],
-  ])("halts the run instead of dropping a slow callback if %s", async (_, race) => {
-    const thread = new TestThread();
-    const release =
-      (awaits: boolean): Program =>
-      async (ctx) => {
-        const mail = async (to: string) => {
-          await ctx.task("mail", () => thread.delay(100_000).then(() => thread.act(to)));
-          await ctx.task("note", thread.act, `${to} noted`);
-        };
-        const mails = ["ada", "bob"].map(mail);
-        await race(ctx);
-        if (awaits) await Promise.all(mails);
-      };
-    await expect(thread.run(release(false))).rejects.toEqual(refusedWith("replay-task-dropped", 'task "mail"'));
-    expect(thread.effects).toEqual(["ada", "bob"]);
-    // A retry of the same code may halt again, but must not succeed without the notes.
-    await thread.run(release(false), null).catch(() => thread.run(release(true), null));
-    expect(thread.effects).toEqual(["ada", "bob", "ada noted", "bob noted"]);
-  });
-
   test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
     ["awaits two tasks together", (ctx) => Promise.all([hang(ctx), hang(ctx)])],
     [
@@ -203,6 +179,14 @@ describe("a loser that hangs", () => {
         return [await first, await second];
       },
     ],
+    [
+      "awaits its first function last",
+      async (ctx) => {
+        const [first, second] = [1, 2].map(async () => await hang(ctx));
+        return [await second, await first];
+      },
+    ],
+    ["passes on only its result", (ctx) => new Promise((resolve) => void inTwoSteps(ctx).then(resolve))],
     ["has a fallback task", (ctx) => inTwoSteps(ctx).catch(() => ctx.task("fallback", () => 1))],
     ["cleans up with plain I/O", (ctx) => inTwoSteps(ctx).finally(() => resolveAfter(ctx, 10, 0))],
     [
