@@ -12,9 +12,24 @@ import { needsAnswer } from "../../../storage/checkpoint/format/decode-stored-in
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { InfrastructureError } from "../../journal/infrastructure-error.ts";
 import { InvalidResumeValue } from "../../records/requests/resume-validation.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import { isCurrentTick, joinTick } from "../../scope/ticks.ts";
 import type { Call } from "../call.ts";
 import type { KernelState } from "../kernel-state.ts";
-import { hasUnwound } from "./unwinding.ts";
+
+/** The tick in which a workflow's dropped calls have thrown, and what they threw. */
+const unwindings: WeakMap<TaskAttempt, { readonly tick: number; readonly thrown: unknown }> = new WeakMap();
+
+/** Call this just before the dropped calls of the workflow's function throw. */
+export function noteUnwinding(attempt: TaskAttempt, thrown: unknown): void {
+  unwindings.set(attempt, { tick: joinTick(), thrown });
+}
+
+/** Returns the pause that this task is reacting to, if any. Its fallback or its own error must not become its outcome. */
+export function findUnwinding({ parent }: TaskAttempt): { readonly thrown: unknown } | undefined {
+  const unwinding = parent && unwindings.get(parent.root);
+  return unwinding && isCurrentTick(unwinding.tick) ? { thrown: unwinding.thrown } : undefined;
+}
 
 export function isQuestion(thrown: unknown): boolean {
   return isGraphInterrupt(thrown) ? thrown.interrupts.some(needsAnswer) : isPause(thrown);
@@ -28,7 +43,7 @@ export function isDropped(kernel: KernelState, call: Call, closedBy: unknown, is
   // A change of residency also hands a run off, but the process and its limiters then go on.
   const isWorkerClosing = attempt.options.scope.drainLeftMs?.() !== undefined;
   if (isWorkerClosing && (isHandingOff || closedBy instanceof InfrastructureError)) return true;
-  if (!isPause(closedBy) || hasUnwound(attempt)) return false;
+  if (!isPause(closedBy) || unwindings.has(attempt)) return false;
   const { kind } = call.request;
   return kind === "wait" || (kind === "subgraph" && areOnlyWaits(open.paused.get(call) ?? []));
 }

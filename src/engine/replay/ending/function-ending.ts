@@ -14,11 +14,10 @@ import { isFailure, isRefusal } from "../failures/call-failures.ts";
 import { isSleep } from "../identity/call-names.ts";
 import type { CallRequest, Outcome } from "../identity/call-request.ts";
 import type { KernelState } from "../kernel-state.ts";
-import { isDropped, isPause, isQuestion } from "./dropped-calls.ts";
+import { findUnwinding, isDropped, isPause, isQuestion, noteUnwinding } from "./dropped-calls.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
 import { RefusedCalls } from "./refused-calls.ts";
-import { findUnwinding, unwind } from "./unwinding.ts";
 
 /** How long a branch in plain I/O may take to reach the interrupts whose answers seem unused. */
 const lateBranchMs = 5_000;
@@ -274,14 +273,13 @@ export class FunctionEnding {
   #unwindLater(call: Call): void {
     const { attempt, open } = this.#kernel;
     if (this.#phase !== "running" || open.running.size === 0 || !isQuestion(this.thrown)) return;
-    const isWaiting = () => this.#phase === "running" && !this.isStopped;
-    const reject = () => {
-      if (!isWaiting()) return;
+    const unwind = () => {
+      if (this.#phase !== "running" || this.isStopped) return;
+      noteUnwinding(attempt, this.closedError);
       for (const each of this.#unwindable!.calls) if (isNeeded(each)) this.rejectAsClosed(each);
     };
     const { timers } = attempt.options.scope.ports;
-    const onDue = () => isWaiting() && unwind(attempt, this.closedError, reject);
-    this.#unwindable ??= { calls: [], cancel: timers.after(unwindAfterMs, onDue) };
+    this.#unwindable ??= { calls: [], cancel: timers.after(unwindAfterMs, () => inOwnTick(unwind)) };
     this.#unwindable.calls.push(call);
   }
 

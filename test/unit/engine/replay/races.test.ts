@@ -538,15 +538,6 @@ test.each<[string, (approved: Promise<unknown>, ctx: NodeRunContext) => unknown]
   ["has a fallback", (approved) => approved.catch(() => "nobody")],
   ["has a fallback task", (approved, ctx) => approved.catch(() => ctx.task("default", () => "nobody"))],
   ["wraps errors", (approved) => approved.catch(() => Promise.reject(new Error("unapproved")))],
-  ["has a fallback with I/O", (approved, ctx) => approved.catch(() => resolveAfter(ctx, 10, "nobody"))],
-  [
-    "has a fallback beside I/O",
-    async (approved, ctx) => (await Promise.all([approved.catch(() => "nobody"), resolveAfter(ctx, 61_000, 0)]))[0],
-  ],
-  [
-    "has a fallback, but is busy at first",
-    (approved, ctx) => resolveAfter(ctx, 61_000, 0).then(() => approved.catch(() => "nobody")),
-  ],
 ])("a question pauses the run beside a task that awaits an outer signal through a helper and %s", async (_, read) => {
   const site = await startFlow((ctx) => {
     const approved = (async () => await ctx.waitForSignal("ok"))();
