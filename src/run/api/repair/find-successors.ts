@@ -10,7 +10,7 @@ const maxLeadMs = 500;
 /** All pages of a search. */
 export interface FoundRuns<Run = { readonly runId: string }> {
   readonly runs: Run[];
-  /** That of the first page. */
+  /** The server's time when it read the first page. */
   readonly searchedAtMs?: number | undefined;
 }
 
