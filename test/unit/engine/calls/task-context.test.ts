@@ -149,7 +149,7 @@ test("every member of ctx is in a table above, or is listed here with its reason
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
     cancelChild submit cancelRuns recordUsage`;
   const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions resumed chainLimits host outer isOver
-    isCutOff runFunction part partRetries useContextOf streamPaced repeatTask findTaskResult runAtMostOnce runBudget`;
+    isCutOff runFunction part partRetries useContextOf streamPaced repeatTask findTaskResult runAtMostOnce runBudget beginRemoteWait`;
   const known = [describesRunOrNode, makesCall, isInternal].flatMap((names) => names.split(/\s+/));
   const tested = Object.keys({ ...members, ...nodeMembers });
   const all = Object.getOwnPropertyNames(TaskContext.prototype);
