@@ -16,6 +16,7 @@ interface Entries {
   "/redis": typeof import("../../../adapters/redis/mod.ts");
   "/s3": typeof import("../../../adapters/s3/mod.ts");
   "/sqlite": typeof import("../../../adapters/sqlite/mod.ts");
+  "/testing": typeof import("../../../src/testing/mod.ts");
 }
 
 /** Imports from dist, which is what users run, or from the release in `BENCH_RELEASE`. The types come from the source, so type checks need no build. */

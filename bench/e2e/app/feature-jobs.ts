@@ -1,7 +1,9 @@
-/** One small workflow for each feature of jobs and bodies. Workers load this module. */
+/** One small workflow for each feature of jobs, bodies and agents. Workers load this module. */
+import { z } from "zod";
 import { importBuilt } from "./built-package.ts";
 
-const { workflow } = await importBuilt("");
+const { Agent, event, tool, workflow } = await importBuilt("");
+const { scriptedModel, toolCall } = await importBuilt("/testing");
 
 export const progressReports = 20;
 const signalsPerRound = 50;
@@ -57,3 +59,54 @@ export const consumer = workflow(
     if (left > signalsPerRound) return await ctx.continueAsNew({ left: left - signalsPerRound, waits: false });
   },
 );
+
+export const published = event("published", z.number());
+export const listener = workflow({ name: "listener", on: published }, (_, ctx) => ctx.task("item", () => 1));
+
+export const stopped = event("stopped", z.number());
+export const stoppable = workflow({ name: "stoppable", cancelOn: [stopped] }, (_: number, ctx) =>
+  ctx.waitForSignal("go"),
+);
+
+export const once = workflow({ name: "once", runId: (id: string) => id }, (_: string, ctx) =>
+  ctx.task("item", () => 1),
+);
+
+export const throttled = workflow({ name: "throttled", throttle: { limit: 10, perMs: 100 } }, (_: number, ctx) =>
+  ctx.task("item", () => 1),
+);
+
+export const questions = workflow("questions", async (count: number, ctx) => {
+  for (const id of range(count)) await ctx.interrupt(id, { id });
+});
+
+/** Fails until the item with its input as the key exists. */
+export const flaky = workflow("flaky", (key: string, ctx) =>
+  ctx.task({ name: "item", retryPolicy: { maxAttempts: 1 } }, async () => {
+    if (!(await ctx.store.get(["fixes"], key))) throw new Error("The service is down.");
+  }),
+);
+export const fix = workflow("fix", (key: string, ctx) => ctx.store.put(["fixes"], key, {}));
+
+export const usage = workflow("usage", async (calls: number, ctx) => {
+  const price = { inputPerMillion: 2, outputPerMillion: 10 };
+  for (const _ of range(calls))
+    await ctx.recordUsage({ model: "small", usage: { inputTokens: 2_000, outputTokens: 100 }, price });
+});
+
+const note = tool({
+  name: "note",
+  description: "Stores a note",
+  input: z.object({ id: z.number() }),
+  execute: ({ id }, { state }) => state.set(`${id}`, "A short note"),
+});
+/** Makes as many parallel tool calls as its message says. */
+const noteModel = scriptedModel(({ prompt, turn }) => {
+  const count = Number(/"text":"(\d+)"/.exec(JSON.stringify(prompt[0]))?.[1]);
+  return turn === 0 ? range(count).map((id) => toolCall("note", { id })) : "Done.";
+});
+export const noting = Agent.builder("noting").llm(noteModel).tools([note]).build();
+
+export const steered = Agent.builder("steered")
+  .llm(scriptedModel(() => "Noted.", { delayMs: 50 }))
+  .build();

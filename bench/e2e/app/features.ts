@@ -49,6 +49,46 @@ const features = {
     await repeat(size, (index) => run.signal("item", index));
     return () => run.signal("go").then(() => finish(run, size));
   },
+  "an event with one listener": async (jobs, size) => async () => {
+    await runConcurrently(size - 1, 16, (index) => jobs.published.submit(index));
+    const { started } = await (await jobs.published.submit(size)).result();
+    return await finish(jobs.listener.run(started.listener!), size);
+  },
+  "a run that an event cancels": async (jobs, size) => {
+    await runConcurrently(size, 16, async (index) => untilPaused(await jobs.stoppable.submit(index)));
+    return () => finish(jobs.stopped.submit(0), size);
+  },
+  "a repeated runId": async (jobs, size) => {
+    const id = crypto.randomUUID();
+    await finish(jobs.once.submit(id), 1);
+    return () => repeat(size, () => jobs.once.submit(id));
+  },
+  "a throttled run": async (jobs, size) => () => submitAll(size, (index) => jobs.throttled.submit(index)),
+  "a submission with a signal": async (jobs, size) => {
+    const key = crypto.randomUUID();
+    return () => repeat(size, (index) => jobs.blocked.submit(key, { signal: ["item", index] }));
+  },
+  "an answer": async (jobs, size) => async () => {
+    const run = await jobs.questions.submit(size);
+    return await repeat(size, async (index) => {
+      for await (const { interrupts } of run.watch())
+        if (interrupts[0]?.value === index) return await run.answer(interrupts[0].id, true);
+    });
+  },
+  "a retry": async (jobs, size) => {
+    const key = crypto.randomUUID();
+    const runs = await runConcurrently(size, 16, () => jobs.flaky.submit(key));
+    await runConcurrently(size, 16, (index) => runs[index]!.result().catch(() => undefined));
+    await finish(jobs.fix.submit(key), 1);
+    return () => submitAll(size, (index) => runs[index]!.retry().then(() => runs[index]!));
+  },
+  "ctx.recordUsage": async (jobs, size) => () => finish(jobs.usage.submit(size), size),
+  "a tool call with state": async (jobs, size) => () => finish(jobs.noting.submit(`${size}`), size),
+  "a steering message": async (jobs, size) => async () => {
+    const options = { threadId: crypto.randomUUID(), whenBusy: "steer" } as const;
+    await repeat(size - 1, (index) => jobs.steered.submit(`Note ${index}`, options));
+    return await finish(jobs.steered.submit("That is all", options), size);
+  },
 } satisfies Record<string, (jobs: Jobs, size: number) => Promise<Work>>;
 
 export type FeatureName = keyof typeof features;
@@ -60,6 +100,10 @@ interface Handle {
 async function finish(run: Handle | Promise<Handle>, operations: number): Promise<number> {
   await (await run).result();
   return operations;
+}
+
+async function untilPaused(run: { watch(): AsyncIterable<{ status: string }> }): Promise<void> {
+  for await (const { status } of run.watch()) if (status === "interrupted") return;
 }
 
 async function repeat(count: number, operation: (index: number) => Promise<unknown>): Promise<number> {
@@ -93,12 +137,12 @@ async function connectJobs(handler: (request: Request) => Promise<Response>): Pr
   const server = createServer(getRequestListener((request) => handler(request)));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const connect = async ([name, { plan }]: [string, Jobs[keyof Jobs]]) => {
+  const connect = async ([name, definition]: [string, Jobs[keyof Jobs]]) => {
     const remote = await connectGraph(name, { url });
-    // The URL client cannot submit a workflow with a key.
+    // The URL client cannot submit a workflow with a key or a `runId` function, or text to an agent.
     const submit = async (input: unknown, options?: object) =>
       remote.run(await postRun(url, { graph: name, input, ...options }));
-    return [name, plan.key ? { submit } : remote];
+    return [name, "plan" in definition && !definition.plan.key && name !== "once" ? remote : { submit }];
   };
   return Object.fromEntries(await Promise.all(Object.entries(definitions).map(connect)));
 }

@@ -15,10 +15,20 @@ const largeSizes: Readonly<Record<FeatureName, number>> = {
   "a task with progress of that many KiB": 200,
   "sending a signal that queues": 400,
   "consuming a queued signal": 400,
+  "an event with one listener": 200,
+  "a run that an event cancels": 200,
+  "a repeated runId": 200,
+  "a throttled run": 200,
+  "a submission with a signal": 200,
+  "an answer": 200,
+  "a retry": 200,
+  "ctx.recordUsage": 400,
+  "a tool call with state": 200,
+  "a steering message": 100,
 };
 const smallSize = 20;
 
-/** The features of jobs and of a workflow's body, each at a small and a large size. The figures are per operation. */
+/** The features of jobs, of a workflow's body and of agents, each at a small and a large size. The figures are per operation. */
 export async function* features(system: System, quick: boolean): AsyncGenerator<Row> {
   await using deployment = await deploy(system);
   const post = async (body: object): Promise<number> =>
