@@ -3,6 +3,7 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
+import { textToUserMessage } from "../../engine/state/validate-updates.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
@@ -86,10 +87,13 @@ export class RunStarter {
     >,
   ): Promise<StartedRun> {
     if (options.whenBusy === "steer") {
-      const { kind, input, fromCheckpointId } = runFields;
-      checkSteeringRequest(kind === "input" && decodeValue(input), fromCheckpointId, options.settings?.start);
+      const given = runFields.kind === "input" && decodeValue(runFields.input);
+      // The run ahead of this one takes its message from the stored input.
+      const messages = typeof given === "string" ? { messages: [textToUserMessage(given)] } : undefined;
+      checkSteeringRequest(messages ?? given, runFields.fromCheckpointId, options.settings?.start);
+      const fields = messages ? { ...runFields, input: encodeValue(messages) } : runFields;
       const settings = { ...options.settings, steering: true };
-      return await this.start({ ...options, whenBusy: "hold", settings }, previousRun, runFields);
+      return await this.start({ ...options, whenBusy: "hold", settings }, previousRun, fields);
     }
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;

@@ -214,12 +214,13 @@ describe.each(agentKinds)("a %s agent", (kind) => {
     expect(t.prompts()).toEqual(["A", "A..", "A...B", "A...B.C"]);
   });
 
-  it("takes a message from the runs API, once for each run ID", async () => {
+  const inputs = [{ messages: [{ role: "user", content: "B" }] }, "B"];
+  it.each(inputs)("takes the message %j from the runs API, once for each run ID", async (input) => {
     const t = await setUp(kind, "on workers", [toolCall("look"), "Done."]);
     const runs = new RunsService(t.cluster!.coordinator);
     onTestFinished(() => runs.close());
     const { outcome } = await t.begin();
-    const request = { ...steer, graph: "chat", runId: "second", input: { messages: [{ role: "user", content: "B" }] } };
+    const request = { ...steer, graph: "chat", runId: "second", input };
     for (const _repetition of [1, 2]) await runs.submit(request);
     await expect(runs.submit({ ...request, runId: "third", input: {} })).rejects.toEqual(invalidField("whenBusy"));
     t.release();
