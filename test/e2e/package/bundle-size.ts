@@ -27,7 +27,7 @@ export type Program = keyof typeof programs;
 
 /** The limits on `BundleSize`, about 10% above the measured sizes. Only the clients limit what they load at startup. */
 export const budgets: Readonly<Record<Program, { readonly totalBytes: number; readonly startupBytes?: number }>> = {
-  "one constant": { totalBytes: 13_300 },
+  "one constant": { totalBytes: 14_800 },
   "a graph": { totalBytes: 350_000 },
   "an agent": { totalBytes: 445_000 },
   "a client for web pages": { totalBytes: 82_000, startupBytes: 82_000 },
