@@ -47,10 +47,12 @@ async function expectEventsToWork(options: Omit<AppOptions<typeof definitions>, 
     await sync.submit(1, of(tenant));
     await until(async () => (await listSyncs()).length >= 3, { ...waiting, what: "a few pages" });
     await cancel(tenant);
-    const hasEnded = async () =>
-      (await listSyncs()).every(({ status }) => status === "succeeded" || status === "cancelled");
-    await until(hasEnded, { ...waiting, what: "the sync to stop" });
-    expect((await listSyncs())[0]!.status).toBe("cancelled");
+    // A page that was being submitted is stored and then cancelled, so a later listing could find it unfinished again.
+    const hasStopped = async () => {
+      const statuses = (await listSyncs()).map(({ status }) => status);
+      return statuses[0] === "cancelled" && statuses.every((status) => ["succeeded", "cancelled"].includes(status));
+    };
+    await until(hasStopped, { ...waiting, what: "the newest page to be cancelled, and all others to end" });
   }
 }
 
