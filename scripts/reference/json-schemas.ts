@@ -51,6 +51,7 @@ export class JsonSchemas {
       return { type: "array", items: this.#convert(checker.getTypeArguments(type)[0]!) };
     }
     const symbol = type.getSymbol();
+    if (symbol?.name === "Date") return { type: "string", format: "date-time" };
     return symbol && symbol.flags & SymbolFlags.Interface ? this.#reference(symbol.name, type) : this.#object(type, []);
   }
 
