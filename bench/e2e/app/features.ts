@@ -55,7 +55,7 @@ const features = {
     return await finish(jobs.listener.run(started.listener!), size);
   },
   "a run that an event cancels": async (jobs, size) => {
-    await runConcurrently(size, 16, async (index) => untilPaused(await jobs.stoppable.submit(index)));
+    await repeat(size, async (index) => await untilPaused(await jobs.stoppable.submit(index)));
     return () => finish(jobs.stopped.submit(0), size);
   },
   "a repeated runId": async (jobs, size) => {

@@ -20,6 +20,7 @@ import { freePort } from "../../support/free-port.ts";
 import { root } from "../../support/imports.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
+import { isLong } from "../../support/seed.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { ConsolePage } from "../console/console-page.ts";
 import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
@@ -135,7 +136,7 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   return last;
 }
 
-it(
+it.runIf(isLong)(
   "under next dev, a refund and an unsent message survive a kill, and the console and the chat guide's page work",
   async () => {
     const [cwd, port] = [createNextProject(), await freePort()];

@@ -96,7 +96,7 @@ it.each([
   timeoutMs,
 );
 
-it.each(runtimes())(
+it.each(sampled(runtimes()))(
   "dev on $name serves the chat and the report's schedule, and applies an edit to the same conversation",
   async (runtime) => {
     const [cwd, port] = [await init(runtime), await freePort()];

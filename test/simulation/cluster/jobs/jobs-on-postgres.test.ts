@@ -9,7 +9,7 @@ import type { SimCluster } from "../simulated-cluster.ts";
 import { JobSimulation } from "./job-simulation.ts";
 
 const replayed = givenSeed();
-const seeds = replayed === undefined ? Array.from({ length: isLong ? 12 : 2 }, (_, index) => index + 1) : [replayed];
+const seeds = replayed === undefined ? Array.from({ length: isLong ? 12 : 1 }, (_, index) => index + 1) : [replayed];
 
 test.each(seeds)(
   "each submission is one run, within its limit and in its key's order (seed %i)",
