@@ -23,7 +23,7 @@ const largeSizes: Readonly<Record<FeatureName, number>> = {
   "an answer": 200,
   "a retry": 200,
   "ctx.recordUsage": 400,
-  "a tool call with state": 200,
+  "a tool call with state": 100,
   "a steering message": 100,
 };
 const smallSize = 20;
