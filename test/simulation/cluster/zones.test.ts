@@ -33,6 +33,11 @@ test(`EU runs finish under faults and their data never reaches another zone (${s
   expect(scanned).toBeGreaterThan(0);
 });
 
+test("a run passes the audit if its worker stores its end just after a hand-off", async () => {
+  const { leaks, problems } = await simulateThreeZones(592);
+  expect([...leaks, ...problems]).toEqual([]);
+});
+
 test.each(enforcementPoints)(
   "detects a leak when the %s enforcement point is disabled",
   { timeout: 600_000 },

@@ -249,7 +249,9 @@ function findMissingEntries(record: RunRecord | undefined, entries: readonly Aud
   const hasEnded = record ? isTerminal(record.state.status) : entries.length > 1;
   // Coordinators do not know that a run was bound late, so they record no end for it.
   if (!hasEnded || isBoundLate(entries)) return problems;
-  if (entries.at(-1)?.event !== "ended")
+  // A worker that has been given up can still store the run's end, while a coordinator prepares an attempt that never starts.
+  const preparations = ["handed-off", "dispatched", "refused"];
+  if (entries.findLast(({ event }) => !preparations.includes(event))?.event !== "ended")
     problems.push({
       reason: "end-missing",
       message: "has ended, but its residency record is truncated: the end entry is missing",
