@@ -80,7 +80,7 @@ export class SignalAdmission {
     if (isDeclaredRunId(runId))
       throw invalid(
         "signal",
-        "may have to start a new run, which the workflow's runId option forbids; pass your own runId",
+        "may have to start a new run, which the workflow's runId option forbids. Signal the run through its handle, or pass your own runId to allow a separate run",
       );
     const [name, payload = null] = signal;
     // The payload stays out of the run's record, so that it can be erased by itself.
