@@ -32,6 +32,8 @@ const giveUpMs = 900_000;
 const failoversMs = 17_000;
 /** A request that has timed out can still take effect this much later, in a process that was frozen. */
 const lateRequestMs = 15_000;
+/** A caller gives up on a busy key after this time, by when no process is frozen any more. */
+const maxBusyKeyMs = 120_000;
 /** Long enough for a reminder to become due and be read. */
 const reminderMs = 40_000;
 
@@ -158,8 +160,10 @@ export class JobSimulation {
         const isRefused = isKeyBusy || AgentmaticError.is(thrown, "ResourceExhausted");
         if (isRefused && wasStored && isStored() && !this.failovers)
           sim.reportProblem(`${job.id} was accepted, but its repetition is refused: ${thrown}`);
+        // The key's holder may wait for the erasure, which in turn waits for this submission.
+        const hasWaitedOut = isKeyBusy && sim.nowMs > atMs + maxBusyKeyMs && !isStored();
         // After an earlier attempt without an answer, the run may exist.
-        if (attempts > 1 || !isRefused || sim.chance(0.7)) throw thrown;
+        if (!hasWaitedOut && (attempts > 1 || !isRefused || sim.chance(0.7))) throw thrown;
         sim.note(`${job.id} is refused`);
         if (isKeyBusy) model.turnAway(job);
         model.runs.delete(job.id);
