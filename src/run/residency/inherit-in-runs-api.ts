@@ -38,7 +38,7 @@ async function forwardAsChild(runs: RunsApi | RuledRuns, call: Call, parent: Amb
   return await forward(target, { ...call, request: withRunOptions(call, run) });
 }
 
-/** A generator continues in the async context of whoever asks for its next value, so each step has to leave the run. */
+/** A generator continues in the async context of the caller of `next`, so each such call must be made outside the ambient run. */
 async function* streamOutsideRun(runs: RunsApi, call: Call): AsyncGenerator<JoinFrame, void> {
   const frames = withoutAmbientRun(() => forwardStream(runs, call)[Symbol.asyncIterator]());
   try {
