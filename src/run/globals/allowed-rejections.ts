@@ -20,6 +20,10 @@ interface ProcessEvents {
   off(event: string, listener: (reason: unknown) => void): void;
 }
 
+interface NodeTimers {
+  setImmediate(step: () => void): void;
+}
+
 interface Registry {
   /** Maps each allowed error to whether it deserves a warning. */
   readonly allowed: WeakMap<object, boolean>;
@@ -52,6 +56,15 @@ export function watchUnhandled(error: unknown, onUnhandled: (promise: object) =>
   const registry = globals[registryKey];
   if (registry?.allowed.has(error as object)) registry.watchers.set(error as object, onUnhandled);
   return () => void registry?.allowed.delete(error as object);
+}
+
+/**
+ * Resolves once the runtime has reported the unhandled rejections of earlier ticks, or returns undefined if it already has. Node and Deno
+ * report them before the next timer or immediate. Bun may run several of those first, but not an immediate that is set afterwards.
+ */
+export function waitForRejectionReports(): Promise<void> | undefined {
+  if (findRuntimeName() !== "bun") return undefined;
+  return new Promise((resolve) => findBuiltinModule<NodeTimers>("node:timers")!.setImmediate(resolve));
 }
 
 /** Returns the allowed error that `thrown` is, or has among its causes. */
@@ -89,7 +102,7 @@ function createDenoHook(): Registry["hook"] {
 /** Listens for as long as an allowed error is reachable, since only then can a promise still reject with it. */
 function createBunHook(events: ProcessEvents): Registry["hook"] {
   const event = "unhandledRejection";
-  const { setImmediate } = findBuiltinModule<{ setImmediate(step: () => void): void }>("node:timers")!;
+  const { setImmediate } = findBuiltinModule<NodeTimers>("node:timers")!;
   let reachable = 0;
   const collected = new FinalizationRegistry(() => --reachable === 0 && events.off(event, listener));
   const listen = () => {
