@@ -12,15 +12,22 @@ export interface PlanWithDefaults {
   readonly isEvent?: boolean | undefined;
   readonly taskDefaults?: object | undefined;
   readonly appTaskDefaults?: object | undefined;
+  readonly nodes: ReadonlyMap<string, { readonly subgraph?: { readonly plan: PlanWithDefaults } | undefined }>;
 }
 
 const prefix = "task-defaults:";
 
 /** Returns the capability that a worker has by serving this plan, and that a coordinator with this plan requires. */
 export function listTaskDefaultsNeeds(plan: PlanWithDefaults): string[] {
-  const { name, functional, isTurn, isEvent, taskDefaults = {}, appTaskDefaults } = plan;
-  if (!appTaskDefaults || !functional || isTurn || isEvent) return [];
-  return Object.keys(appTaskDefaults).some((option) => !(option in taskDefaults)) ? [`${prefix}${name}`] : [];
+  const { name, appTaskDefaults } = plan;
+  return appTaskDefaults && inheritsAny(plan, Object.keys(appTaskDefaults)) ? [`${prefix}${name}`] : [];
+}
+
+/** Whether the plan or one of its subgraphs is a workflow that takes one of these options from its app. */
+function inheritsAny(plan: PlanWithDefaults, options: readonly string[]): boolean {
+  const { functional, isTurn, isEvent, taskDefaults = {}, nodes } = plan;
+  if (functional && !isTurn && !isEvent && options.some((option) => !(option in taskDefaults))) return true;
+  return [...nodes.values()].some(({ subgraph }) => subgraph && inheritsAny(subgraph.plan, options));
 }
 
 export function isTaskDefaultsNeed(need: string): boolean {

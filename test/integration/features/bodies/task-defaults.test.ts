@@ -47,7 +47,15 @@ describe("an app's taskDefaults", () => {
 
   it("keep a workflow's runs from a worker that lacks them, unless it has all of those options itself", async () => {
     const { start, ports, openStore, warnings } = createDeployment();
-    const graphs = { flaky: defineFlaky("flaky"), own: defineFlaky("own", { taskDefaults: { retryPolicy } }) };
+    const nested = workflow("nested", async ({ failures }: { failures: number }, ctx) => ({
+      failures: await ctx.task("call", () => (ctx.retryAttempt > failures ? 0 : Promise.reject(new Error("down")))),
+    }));
+    const nesting = new StateGraph({ failures: Annotation<number>() })
+      .addNode("call", nested)
+      .addEdge(START, "call")
+      .compile({ name: "nesting" });
+    const own = defineFlaky("own", { taskDefaults: { retryPolicy } });
+    const graphs = { flaky: defineFlaky("flaky"), own, nesting };
     const workers = new Map<string, Worker>();
     const addWorker = async (address: string, exported: Record<string, unknown>) => {
       const worker = new Worker({ graphs: collectPlans(exported), saver: openStore(), ports });
@@ -68,12 +76,14 @@ describe("an app's taskDefaults", () => {
     const app = await start(graphs, { cluster, taskDefaults: { retryPolicy } });
     expect(await ports.settle(app.graphs.own.submit(2).then((run) => run.result()))).toBe(3);
     const run = await ports.settle(app.graphs.flaky.submit(2));
+    const outer = await ports.settle(app.graphs.nesting.submit({ failures: 2 }));
     await ports.advance(1_000);
     const waiting = { reason: "no-worker", message: expect.stringContaining("taskDefaults") };
-    expect(await app.runs.get(run.id)).toMatchObject({ status: "queued", waiting });
+    for (const { id } of [run, outer]) expect(await app.runs.get(id)).toMatchObject({ status: "queued", waiting });
     expect(warnings).toContain("Run is waiting for a worker");
     await addWorker("new", { app });
     expect(await ports.settle(run.result())).toBe(3);
+    expect(await ports.settle(outer.result())).toMatchObject({ failures: 0 });
   });
 
   it("are validated", () => {
