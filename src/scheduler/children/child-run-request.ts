@@ -65,7 +65,7 @@ export async function buildSubmissionRequest(
   child: Child,
   { name, version }: GraphRef,
 ): Promise<BoundRequest> {
-  const { origin, input, trace } = child.start;
+  const { origin, input, trace, priority } = child.start;
   const { correlationId, residency, originPreview } = log.state.origins.get(origin)!;
   const { submission, metadata, context } = await readExtras(log, child);
   const { owner, start, signal, runId: chosenId, ...route } = submission!;
@@ -91,6 +91,7 @@ export async function buildSubmissionRequest(
     ...(chosenId && { submitter: describeSubmitter(owner, start) }),
     ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
     ...(metadata && { metadata }),
+    ...(priority && { priority }),
   };
 }
 

@@ -30,7 +30,9 @@ export async function checkDeclaredSchedule(plan: Plan, ports: Ports): Promise<v
 export async function buildScheduleRequest(plan: Plan, saver: Saver, ports: Ports): Promise<ScheduleRequest> {
   await checkDeclaredSchedule(plan, ports);
   const { input, ...times } = plan.schedule!;
-  const run = { graph: plan.name, input: input as Json };
+  // A process without the code may fire the ticks. If the function fails, a tick's admission reports that.
+  const priority = await plan.priorityOfRun?.(input, {}, {}).catch(() => undefined);
+  const run = { graph: plan.name, input: input as Json, ...(priority && { priority }) };
   return await routeSchedule({ ...times, scheduleId: await scheduleIdOf(plan, saver), run }, plan.key);
 }
 

@@ -83,6 +83,7 @@ export async function parseSubmission(
   return {
     ...call,
     isSubmission: true,
+    owner,
     keyAddress: route.threadId,
     extras: stringifyTagged({ metadata, submission, ...(context && { context: omitIdentity(context) }) }, "options"),
   };
