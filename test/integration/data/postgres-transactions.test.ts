@@ -222,10 +222,12 @@ describe("a run that is submitted in a transaction", () => {
     const client = postgres(pooler.url, { prepare: false, fetch_types: false });
     const limited = workflow({ name: "limited", concurrency: { limit: 1 } }, (input: string) => input);
     const keyed = workflow({ name: "keyed", key: (input: string) => input, debounceMs: 10 }, (input: string) => input);
+    const throttle = { limit: 1, perMs: 1_000, maxWaiting: 0 };
+    const strict = workflow({ name: "strictly-throttled", throttle }, (input: string) => input);
     const ended = new Set<string>();
     await using saver = new PostgresSaver({ url: pooler.url, region });
     await using app = createApp({
-      graphs: { echo, limited, keyed },
+      graphs: { echo, limited, keyed, strict },
       store: encrypted(saver, { keys: KeyRing.parse(`k1:${Buffer.alloc(32, 7).toString("base64")}`) }),
       region,
       onRunEnd: ({ runId }) => void ended.add(runId),
@@ -239,6 +241,7 @@ describe("a run that is submitted in a transaction", () => {
         await expect(graphs.keyed.submit("x", { whenBusy, ...within(tx) })).rejects.toEqual(
           invalidField("transaction"),
         );
+      await expect(graphs.strict.submit("x", within(tx))).rejects.toEqual(invalidField("transaction"));
       const inRegion = { runId: "eu", user: "mia", residency: [region], ...within(tx) };
       await graphs.echo.submit("x", inRegion);
       return [

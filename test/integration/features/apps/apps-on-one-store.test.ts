@@ -392,6 +392,43 @@ test("a preview's run that production wakes keeps the preview's lines, as do its
   expect(await clock.settle(run.get())).toMatchObject({ status: "interrupted" });
 });
 
+test("a preview retries and answers its own runs, and refuses to continue production's", async () => {
+  const { clock, store, start } = createSite();
+  const failed = new Set<string>();
+  const review = workflow("review", async (fails: boolean, ctx) => {
+    if (!fails) await ctx.interrupt("Go?");
+    await ctx.task("check", () => {
+      if (fails && !failed.has(ctx.runId) && failed.add(ctx.runId)) throw new Error("planned");
+    });
+    await ctx.sleep(5_000);
+  });
+  const deploy = async (name: string) => {
+    const app = await start({ graphs: { review } });
+    const [failing, asking] = [`${name}-failing`, `${name}-asking`];
+    for (const runId of [failing, asking]) await clock.settle(app.graphs.review.submit(runId === failing, { runId }));
+    await clock.advance(1_000);
+    return app;
+  };
+  const read = (name: string) => Promise.all([`${name}-failing`, `${name}-asking`].map((id) => store.getRun(id)));
+  await (await deploy("production")).stop();
+  const copied = await read("production");
+
+  stubPreview({ AGENTMATIC_PREVIEW: "change" });
+  const { runs } = await deploy("own");
+  for (const request of [
+    () => runs.retry("production-failing"),
+    () => runs.resume({ threadId: "production-failing" }),
+    () => runs.resume({ threadId: "production-asking", answer: true }),
+  ])
+    await expect(clock.settle<unknown>(request())).rejects.toEqual(
+      errorWith("FailedPrecondition", { reason: "other-deployment" }),
+    );
+  await clock.settle(Promise.all([runs.retry("own-failing"), runs.resume({ threadId: "own-asking", answer: true })]));
+  await clock.advance(20_000);
+  expect((await read("own")).map((run) => run!.state.status)).toEqual(["succeeded", "succeeded"]);
+  expect(await read("production")).toEqual(copied);
+});
+
 test("a preview does not use up production's rate limit", async () => {
   const { clock, store, start } = createSite();
   const sharedLimit = { name: "vendor", requests: { perMinute: 1 } };

@@ -1,9 +1,13 @@
 /** A workflow's `throttle` and `priority`, over replicas of an app in virtual time. */
 
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { z } from "zod";
+import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
+import { Worker } from "../../../../src/cluster/worker/worker.ts";
 import { type AgentmaticError, event, type JobOptions, MemorySaver, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import type { Dialer } from "../../../../src/run/worker-protocol-types.ts";
+import { buildScheduleRequest } from "../../../../src/scheduler/schedules/workflow-schedules.ts";
 import { connectGraph } from "../../../../src/sdk/agent/remote/mod.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { createDeployment } from "../job-apps.ts";
@@ -192,6 +196,37 @@ describe("throttle", () => {
     await expect(submit("4")).rejects.toEqual(errorWith("ResourceExhausted"));
   });
 
+  it.each([0, 2])("applies maxWaiting: %i to submissions with a threadId, but not to a repeated one", async (bound) => {
+    const { a, ports, submit, starts, listLeft } = await deploy({ throttle: { limit: 2, perMs, maxWaiting: bound } });
+    const burst = [..."12345"].map((id) => a.graphs.job.submit({ id }, { runId: id, threadId: `t${id}` }));
+    const outcomes = await ports.settle(Promise.allSettled(burst));
+    expect(outcomes.filter(({ status }) => status === "fulfilled")).toHaveLength(2 + bound);
+    await ports.advance(15_000);
+    await expect(submit({ id: "6" }, { threadId: "t6" })).rejects.toEqual(errorWith("ResourceExhausted"));
+    await submit({ id: "1" }, { threadId: "t1" });
+    await ports.advance(3 * perMs);
+    expect([Object.values(starts).sort(), await listLeft()]).toEqual([bound ? [0, 0, 60, 60] : [0, 0], []]);
+  });
+
+  it("lets a reservation lapse while its run waits for its thread", async () => {
+    const { ports, submit, starts } = await deploy({ throttle: { limit: 2, perMs, maxWaiting: 0 } });
+    await submit({ id: "1", workMs: 150_000 }, { threadId: "t" });
+    await submit({ id: "2" }, { threadId: "t", whenBusy: "hold" });
+    await ports.advance(2 * perMs);
+    for (const id of "xy") await submit({ id });
+    await ports.advance(2 * perMs);
+    expect(starts).toEqual({ 1: 0, x: 120, y: 120, 2: 180 });
+  });
+
+  it("names as blockers only the holders that have yet to start", async () => {
+    const { a, ports, submit } = await deploy({ throttle: { limit: 3, perMs } }, { slots: 1 });
+    await submit({ id: "asleep", sleeps: true });
+    for (const id of "12") await ports.settle(a.graphs.job.submit({ id, workMs: perMs }, { runId: id }));
+    await submit({ id: "last" });
+    const { waiting } = await ports.settle(a.runs.get("last"));
+    expect(waiting).toMatchObject({ line: { kind: "throttle" }, blockedBy: [{ runId: "2" }] });
+  });
+
   it.each<[object, string]>([
     [{ throttle: 5 }, "throttle"],
     [{ throttle: { limit: 0, perMs } }, "throttle.limit"],
@@ -241,6 +276,44 @@ describe("priority", () => {
           errorWith("InvalidArgument", { reason: "needs-code" }),
         );
     }
+  });
+
+  it("applies to the children and submissions that a server without the code admits", async () => {
+    const { start, ports, openStore } = createDeployment();
+    const byOwner = (level: string, { user }: { user?: string | undefined }) =>
+      (user === "mia" ? "low" : level) as "low";
+    const ranked = workflow({ name: "ranked", priority: byOwner }, (_: string) => {});
+    const plain = workflow("unranked", (_: 0) => {});
+    const starter = workflow("starter", async (_: 0, ctx) => [
+      (await ctx.startChild(ranked, "high")).runId,
+      await ctx.submit(ranked, "high"),
+      await ctx.submit(ranked, "high", { user: "mia" }),
+      await ctx.submit(plain, 0),
+    ]);
+    const worker = new Worker({ graphs: [ranked.plan, plain.plan, starter.plan], saver: openStore(), ports });
+    onTestFinished(() => worker.close());
+    await worker.start();
+    const { endpoint } = worker;
+    const transport: Dialer = {
+      dial: () => ({
+        describe: (signal) => endpoint.describe(signal),
+        link: (inbound, signal) => endpoint.link(inbound, signal),
+        execute: (run, signal) => endpoint.execute(run, signal),
+        close: async () => {},
+      }),
+    };
+    const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: ["worker"], transport });
+    const server = await start({ starter }, { cluster });
+    const ids = await ports.settle(server.graphs.starter.submit(0, { priority: "low" }).then((run) => run.result()));
+    const runs = await Promise.all(ids.map((id) => openStore().getRun(id)));
+    expect(runs.map((run) => run!.spec.priority)).toEqual(["high", "high", "low", undefined]);
+  });
+
+  it("is stored in the workflow's schedule, which a server without the code may fire", async () => {
+    const { ports, openStore } = createDeployment();
+    const schedule = { cron: "* * * * *", input: { id: "tick", key: "low" } };
+    const { plan } = workflow({ name: "ticking", priority, schedule }, (_: Job) => {});
+    expect(await buildScheduleRequest(plan, openStore(), ports)).toMatchObject({ run: { priority: "low" } });
   });
 
   it("refuses an unknown level", async () => {
