@@ -1,8 +1,9 @@
 /** Keeps the latest `ctx.progress` of a stored run until a write takes it along, and recognizes the reports of a replay. */
 
 import { isAfter, type ProgressReport } from "../../run/events/progress-event.ts";
-import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import { encodeJson, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
+  buildProgressReferenceWrite,
   buildProgressValueWrite,
   buildProgressWrite,
   loadProgress,
@@ -10,6 +11,12 @@ import {
 } from "../../storage/checkpoint/format/stored-progress.ts";
 import type { Commit, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import type { Journal } from "./checkpoint-journal.ts";
+
+/** A value of `ctx.progress` as tagged JSON, and that text encoded. Its event and its writes all embed these bytes. */
+export interface ProgressValue {
+  readonly json: string;
+  readonly bytes: Uint8Array;
+}
 
 /** The attempt of a node, task or tool. */
 export interface ProgressReporter {
@@ -34,9 +41,10 @@ const maxInlineChars = 4_096;
 export class ProgressRecorder {
   readonly #runId: string;
   readonly #epoch: number;
-  #latest: ProgressReport | undefined;
-  /** The latest value as JSON, and the checkpoint on which it has been stored by itself. */
-  #value: { readonly json: string; storedAt?: string | undefined } = { json: "" };
+  /** The position of the latest report. */
+  #position: ProgressReport["position"] | undefined;
+  /** The latest value, and the checkpoint on which it has been stored by itself. */
+  #value: (ProgressValue & { storedAt?: string | undefined }) | undefined;
   #count = 0;
   #isUnstored = false;
   #isStoring = false;
@@ -54,13 +62,14 @@ export class ProgressRecorder {
   async restore(root: StoredCheckpoint, journal: Journal): Promise<void> {
     const stored = await loadProgress(root, this.#runId, (checkpointId) => journal.load("", checkpointId));
     if (!stored) return;
-    this.#value = { json: stringifyTagged(stored.value, "progress"), storedAt: stored.valueAt };
-    this.#latest = { value: stored.value, position: stored.position };
+    const json = stringifyTagged(stored.value, "progress");
+    this.#value = { json, bytes: encodeJson(json, "progress"), storedAt: stored.valueAt };
+    this.#position = stored.position;
     this.#lastReports = new Map(stored.marks.map(([taskId, mark]) => [taskId, { mark }]));
   }
 
-  /** Returns undefined if an earlier execution of the function has already made this report. */
-  record(reporter: ProgressReporter, value: unknown): ProgressReport | undefined {
+  /** Returns the report's position, or undefined if an earlier execution of the function has already made this report. */
+  record(reporter: ProgressReporter, value: ProgressValue): ProgressReport["position"] | undefined {
     const { taskId, callCount } = reporter;
     this.#reached ??= new WeakMap();
     this.#lastReports ??= new Map();
@@ -70,15 +79,14 @@ export class ProgressRecorder {
     const last = this.#lastReports.get(taskId);
     if (last && isReplayed(last) && !isAfter(mark, last.mark)) return undefined;
     this.#lastReports.set(taskId, { mark, reporter });
-    this.#latest = { value, position: [this.#epoch, ++this.#count] };
-    const json = stringifyTagged(value, "progress");
-    if (json !== this.#value.json) [this.#value, this.#isUnstored] = [{ json }, true];
-    return this.#latest;
+    this.#position = [this.#epoch, ++this.#count];
+    if (value.json !== this.#value?.json) [this.#value, this.#isUnstored] = [{ ...value }, true];
+    return this.#position;
   }
 
   /** Whether `attachTo` could add anything. */
   get hasReport(): boolean {
-    return this.#latest !== undefined;
+    return this.#position !== undefined;
   }
 
   /**
@@ -95,14 +103,16 @@ export class ProgressRecorder {
     // Concurrent requests may be stored in any order, so an older report could replace a newer one.
     if (!role && (!this.#isUnstored || this.#isStoring)) return await send(request);
     const marks = this.#listMarks(role === "checkpoint");
-    const [value, runId] = [this.#value, this.#runId];
-    const report = { ...this.#latest!, chainId: runId, marks };
+    const [value, runId] = [this.#value!, this.#runId];
+    const report = { position: this.#position!, chainId: runId, marks };
     const isLarge = value.json.length > maxInlineChars;
     // A run that pauses or ends stores the value again on its last checkpoint, because the earlier ones may then be pruned.
     const isValueStored = value.storedAt !== undefined && (value.storedAt === rootId || !request.finish);
     const valueAt = isValueStored ? value.storedAt! : rootId;
-    const writes = [buildProgressWrite(rootId, isLarge ? { ...report, value: undefined, valueAt } : report)];
-    if (isLarge && !isValueStored) writes.push(buildProgressValueWrite(rootId, runId, report.value));
+    const writes = [
+      isLarge ? buildProgressReferenceWrite(rootId, report, valueAt) : buildProgressWrite(rootId, report, value.bytes),
+    ];
+    if (isLarge && !isValueStored) writes.push(buildProgressValueWrite(rootId, runId, value.bytes));
     this.#isUnstored = false;
     this.#isStoring = true;
     try {

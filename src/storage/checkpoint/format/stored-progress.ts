@@ -3,6 +3,7 @@
  * encrypted, pruned and erased with the state. Each checkpoint repeats it, except for a large value, which has a write of its own.
  */
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
+import { encodeWithValue } from "../codec/encode-with-value.ts";
 import { decodeValue, encodeValue } from "../codec/state-codec.ts";
 import type { StoredCheckpoint, TaskWrites } from "../saver.ts";
 
@@ -18,15 +19,23 @@ export interface StoredProgress extends ProgressReport {
   readonly valueAt?: string;
 }
 
+type ReportFields = Omit<StoredProgress, "value" | "valueAt">;
+
 const taskId = "__progress__";
 const valueTaskId = "__progress_value__";
 
-export function buildProgressWrite(checkpointId: string, progress: StoredProgress): TaskWrites {
-  return buildWrite(checkpointId, taskId, progress);
+/** Builds the write of a report that contains its value. */
+export function buildProgressWrite(checkpointId: string, report: ReportFields, encodedValue: Uint8Array): TaskWrites {
+  return buildWrite(checkpointId, taskId, encodeWithValue({}, encodedValue, report, "progress"));
 }
 
-export function buildProgressValueWrite(checkpointId: string, runId: string, value: unknown): TaskWrites {
-  return buildWrite(checkpointId, valueTaskId, { chainId: runId, value });
+/** Builds the write of a report whose large value is on the checkpoint `valueAt`. */
+export function buildProgressReferenceWrite(checkpointId: string, report: ReportFields, valueAt: string): TaskWrites {
+  return buildWrite(checkpointId, taskId, encodeValue({ value: undefined, ...report, valueAt }, "progress"));
+}
+
+export function buildProgressValueWrite(checkpointId: string, runId: string, encodedValue: Uint8Array): TaskWrites {
+  return buildWrite(checkpointId, valueTaskId, encodeWithValue({ chainId: runId }, encodedValue, {}, "progress"));
 }
 
 /** Returns undefined if the run has no report, or if its value has been pruned. `load` reads another root checkpoint. */
@@ -52,7 +61,7 @@ export function readProgress(
   return progress?.chainId === runId ? progress : undefined;
 }
 
-function buildWrite(checkpointId: string, key: string, content: object): TaskWrites {
+function buildWrite(checkpointId: string, key: string, data: Uint8Array): TaskWrites {
   // Writes of kind `error` are looked up by task ID, so no other reader sees this one.
-  return { ns: "", checkpointId, taskId: key, path: key, kind: "error", data: encodeValue(content, "progress") };
+  return { ns: "", checkpointId, taskId: key, path: key, kind: "error", data };
 }

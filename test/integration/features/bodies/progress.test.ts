@@ -225,6 +225,17 @@ describe("a large value of ctx.progress", () => {
     expect(countStored()).toBe(2);
   });
 
+  it("is serialized once for its event and its write", async () => {
+    const job = workflow("job", async (_: number, ctx) => {
+      ctx.progress({ large });
+      await ctx.task("step", () => 1);
+    });
+    const { graphs } = await inApp({ job });
+    using stringify = vi.spyOn(JSON, "stringify");
+    expect(await reported(graphs.job.stream(0, config))).toEqual([{ large }]);
+    expect(stringify.mock.results.filter(({ value }) => value?.length > large.length)).toHaveLength(1);
+  });
+
   it.each([270_000, 20_000_000])("is dropped with one line in the run's log at %i bytes", async (size) => {
     const job = workflow("job", async (_: number, ctx) => {
       ctx.progress("small");

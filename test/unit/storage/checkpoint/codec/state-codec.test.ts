@@ -3,6 +3,7 @@ import { runInNewContext } from "node:vm";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AgentmaticError } from "../../../../../src/errors.ts";
+import { encodeWithValue } from "../../../../../src/storage/checkpoint/codec/encode-with-value.ts";
 import { maxValueDepth } from "../../../../../src/storage/checkpoint/codec/encoder-traversal-state.ts";
 import {
   decodeValue,
@@ -422,5 +423,16 @@ test.each<[string, (keys: string[]) => object]>([
 test("LangGraph.js data is rejected with the name of the class that reads it", () => {
   expect(() => decodeValue(packEnvelope({}, []))).toThrow(
     expect.objectContaining({ code: "FailedPrecondition", message: expect.stringContaining("AgentmaticSaver") }),
+  );
+});
+
+test("encodeWithValue gives the bytes of the whole object", () => {
+  const values = fc.anything({ withBigInt: true, withDate: true, withMap: true, stringUnit: "binary" });
+  const fieldsWith = (name: string) => fc.record({ [name]: values }, { requiredKeys: [], noNullPrototype: true });
+  fc.assert(
+    fc.property(fieldsWith("type"), values, fieldsWith("position"), (before, value, after) => {
+      const whole = encodeValue({ ...before, value, ...after });
+      expect([...encodeWithValue(before, encodeValue(value), after, "")]).toEqual([...whole]);
+    }),
   );
 });
