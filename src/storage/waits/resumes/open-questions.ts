@@ -8,7 +8,7 @@ import {
   interruptsIn,
   needsAnswer,
   pendingInterrupts,
-  resumeValuesIn,
+  resumeRecordsIn,
 } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { readCurrentRun } from "../thread-runs/read-current-run.ts";
@@ -43,7 +43,7 @@ export async function withOpenQuestions<
 
 /** Whether the checkpoint already holds the values of the resume with this ID. */
 export function hasDelivered({ writes }: StoredCheckpoint, resumeId: string): boolean {
-  return resumeValuesIn(writes).some(({ runId }) => runId === resumeId);
+  return resumeRecordsIn(writes).some(({ runId }) => runId === resumeId);
 }
 
 /** Whether a resume names an interrupt that is not open, and that it has not answered itself. */
