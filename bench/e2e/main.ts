@@ -1,4 +1,4 @@
-/** `npm run bench -- [--quick] [--rounds=N] [--scale=X] [--against TARBALL] [--counts] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
+/** `npm run bench -- [--quick] [--rounds=N] [--scale=X] [--cases=REGEX] [--against TARBALL] [--counts] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
 
 import { availableParallelism, loadavg } from "node:os";
 import { join, resolve } from "node:path";
@@ -137,6 +137,7 @@ const { values, positionals } = parseArgs({
     quick: { type: "boolean", default: false },
     rounds: { type: "string", default: "1" },
     scale: { type: "string", default: "1" },
+    cases: { type: "string", default: "" },
     against: { type: "string" },
     counts: { type: "boolean", default: false },
   },
@@ -145,6 +146,7 @@ const rounds = Number(values.rounds);
 if (!Number.isInteger(rounds) || rounds < 1) throw new Error("--rounds must be a positive integer, such as 3.");
 const scale = Number(values.scale);
 if (!(scale > 0)) throw new Error("--scale must be a positive number, such as 0.5.");
+const cases = new RegExp(values.cases);
 const selected = positionals.length > 0 ? positionals : Object.keys(workloads);
 const known = Object.entries(workloads).flatMap(([name, { systems }]) => [
   name,
@@ -190,7 +192,7 @@ for (const [name, { run, systems }] of Object.entries(workloads)) {
 
 /** Returns the system as the flags modify it, followed by the same system on the other release. */
 function listVariants(label: string, given: System): [string, System][] {
-  const system = { ...given, counts: values.counts, scale };
+  const system = { ...given, counts: values.counts, scale, cases };
   // Only Node has the counters.
   if (system.counts && system.runtime) return [];
   if (!release || system.isNew || baselines.includes(system.app)) return [[label, system]];

@@ -41,6 +41,8 @@ export interface System {
   readonly counts?: boolean;
   /** Multiplies the number of runs in the workloads of steps and jobs, from `--scale`. */
   readonly scale?: number;
+  /** Selects the cases of `features` to measure by their names, from `--cases`. */
+  readonly cases?: RegExp;
 }
 
 /** A store, workers and an application, as separate processes with default flags. */

@@ -39,8 +39,9 @@ export async function* features(system: System, quick: boolean): AsyncGenerator<
     return { case: name, size, ...cpu };
   };
   for (const [name, largeSize] of Object.entries(largeSizes)) {
-    // The first round only warms up.
+    // The first round only warms up. Every case does that, because they share most of their code.
     if (!quick) await measure(name, smallSize);
+    if (system.cases && !system.cases.test(name)) continue;
     for (const size of quick ? [4] : [smallSize, largeSize]) yield await measure(name, size);
   }
 }
