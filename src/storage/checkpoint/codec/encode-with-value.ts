@@ -1,4 +1,3 @@
-import { concatBytes } from "@noble/hashes/utils.js";
 import { encodePooled } from "./encode-pooled.ts";
 import { encodeJson, stringifyTagged } from "./state-codec.ts";
 
@@ -7,8 +6,13 @@ import { encodeJson, stringifyTagged } from "./state-codec.ts";
  * The other fields must be named by words other than `value`, so that they keep their order.
  */
 export function encodeWithValue(before: object, encoded: Uint8Array, after: object, path: string): Uint8Array {
-  const head = stringifyTagged({ ...before, value: 0 }, path).slice(0, -"0}".length);
-  const tail = stringifyTagged({ value: 0, ...after }, path).slice('{"value":0'.length);
-  // The head has the format byte.
-  return concatBytes(encodeJson(head, path), encoded.subarray(1), encodePooled(tail));
+  const head = encodeJson(stringifyTagged({ ...before, value: 0 }, path).slice(0, -"0}".length), path);
+  const tail = encodePooled(stringifyTagged({ value: 0, ...after }, path).slice('{"value":0'.length));
+  // The head already has the format byte.
+  const json = encoded.subarray(1);
+  const bytes = new Uint8Array(head.length + json.length + tail.length);
+  bytes.set(head);
+  bytes.set(json, head.length);
+  bytes.set(tail, head.length + json.length);
+  return bytes;
 }
