@@ -16,6 +16,7 @@ import { currentContextOrNone } from "../graph/nodes/node-context.ts";
 import type { RemoteWait } from "../graph/nodes/remote-wait.ts";
 import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
 import { lendPermit, lendPermitToRemoteRun } from "./lend-permit.ts";
+import { RemoteRunFinder } from "./remote-run-finder.ts";
 import type { TaskContext } from "./task-context.ts";
 
 type NeededPermit = Pick<Place, "line" | "name" | "limit" | "isKey" | "ancestors" | "releasesAtWaits">;
@@ -65,15 +66,20 @@ export async function checkMayAwaitRemoteRun(wait: RemoteWait): Promise<void> {
 }
 
 async function checkRemoteWait(caller: TaskContext, wait: RemoteWait): Promise<void> {
-  lendPermitToRemoteRun(caller, wait);
+  const { saver } = caller.host!;
+  const finder = new RemoteRunFinder(saver, wait);
+  lendPermitToRemoteRun(caller, wait, finder);
+  // Finding the run takes a request to the server, which only a possible holder of a key waits for.
+  const own = await saver.getRun(caller.runId, { omitInput: true });
+  if (!own || (!own.spec.parent && !keyPlaceOf(own))) return;
   // The ID may belong to another store, and be invalid in this one.
-  const stored = await caller.host!.saver.getRun(wait.runId, { omitInput: true }).catch((thrown: unknown) => {
+  const stored = await finder.find().catch((thrown: unknown) => {
     if (AgentmaticError.from(thrown).retryable) throw thrown;
     return undefined;
   });
   if (stored?.state.status !== "queued" || stored.state.cancelRequested) return;
   const key = keyPlaceOf(stored);
-  if (key && (await wait.isSameRun(stored.spec))) await checkPermit(caller, key, wait.runId);
+  if (key && (await wait.isSameRun(stored.spec))) await checkPermit(caller, key, stored.spec.runId);
 }
 
 async function findLimit(

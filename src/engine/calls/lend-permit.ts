@@ -10,8 +10,7 @@ import { keyPlaceOf, limitPlaceOf } from "../../run/run-places.ts";
 import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { isInLine } from "../../run/store/in-line.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { ChildLog } from "../../storage/waits/children/child-log.ts";
-import { listAwaitedRuns, noteAwaitedRun } from "../../storage/waits/lines/awaited-runs.ts";
+import { listAwaitedChildren, listAwaitedRuns, noteAwaitedRun } from "../../storage/waits/lines/awaited-runs.ts";
 import {
   deleteLineDocument,
   hasEntries,
@@ -21,6 +20,7 @@ import {
 import { requestLoan } from "../../storage/waits/lines/loan-requests.ts";
 import type { RemoteWait } from "../graph/nodes/remote-wait.ts";
 import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
+import type { RemoteRunFinder } from "./remote-run-finder.ts";
 import type { TaskContext } from "./task-context.ts";
 
 const firstCheckMs = 100;
@@ -37,17 +37,18 @@ const maxSearchIntervalMs = 20_000;
  */
 export async function lendPermit(saver: Saver, runId: string, mayHaveLimit = true): Promise<void> {
   const caller = await findCaller(saver, runId);
-  if (caller) void keepLending(saver, runId, caller, mayHaveLimit ? firstCheckMs : firstSearchMs);
+  const find = () => saver.getRun(runId, { omitInput: true });
+  if (caller) void keepLending(saver, find, caller, mayHaveLimit ? firstCheckMs : firstSearchMs);
 }
 
 /** Like `lendPermit`, for a run that may be in another store, or not be stored yet. It also stops when the wait does. */
-export function lendPermitToRemoteRun(caller: TaskContext, wait: RemoteWait): void {
-  void keepLending(caller.host!.saver, wait.runId, caller, firstCheckMs, wait);
+export function lendPermitToRemoteRun(caller: TaskContext, wait: RemoteWait, finder: RemoteRunFinder): void {
+  void keepLending(caller.host!.saver, () => finder.find(), caller, firstCheckMs, wait);
 }
 
 async function keepLending(
   saver: Saver,
-  runId: string,
+  findAwaited: () => Promise<RunRecord | undefined>,
   caller: TaskContext,
   firstDelayMs: number,
   remote?: RemoteWait,
@@ -62,7 +63,7 @@ async function keepLending(
     waitedMs += delayMs;
     if (caller.isOver || remote?.isOver()) break;
     try {
-      const awaited = await saver.getRun(runId, { omitInput: true });
+      const awaited = await findAwaited();
       if (!awaited && remote) continue;
       if (!awaited || isEnding(awaited.state.status)) break;
       isSameRun ||= await remote!.isSameRun(awaited.spec);
@@ -71,6 +72,7 @@ async function keepLending(
       // With only a checkpointer there are no lines, and nothing would delete a note after a crash.
       if (waitedMs < nextSearchMs || !caller.host!.plans) continue;
       nextSearchMs = waitedMs + Math.min(waitedMs, maxSearchIntervalMs);
+      const { runId } = awaited.spec;
       if (!(await hasEntriesInZone(saver, runId))) continue;
       noteKeys.add(await noteAwaitedRun(saver, caller.runId, runId, clock.wallMs()));
       if (await holdsWantedPermit(saver, caller))
@@ -119,16 +121,17 @@ async function lendThrough(saver: Saver, run: RunRecord, caller: TaskContext, vi
 }
 
 /** Returns the runs that `run` waits for: the holder of its key, or its attached children and the runs that its tasks await. */
-async function listRunsAhead(saver: Saver, run: RunRecord, { host, ports }: TaskContext): Promise<string[]> {
-  const { runId, threadId, residency } = run.spec;
-  const ahead = isInLine(run.state)
+async function listRunsAhead(saver: Saver, run: RunRecord, caller: TaskContext): Promise<string[]> {
+  const { host, ports } = caller;
+  const isWaitingInLine = isInLine(run.state);
+  const ahead = isWaitingInLine
     ? await readKeyHolders(saver, run)
-    : await listAwaitedRuns(saver, runId, ports.clock.wallMs());
-  // A child log contains inputs and results, and only the caller's own rule shows where this process is.
-  if (residency && !isWithinRule(host!.residency, residency)) return [...ahead];
-  const log = await ChildLog.read(saver, { threadId, runId }, ports);
-  const children = log.state.children.filter(({ start, end }) => !start.detached && !end);
-  return [...ahead, ...children.map((child) => log.idOf(child))];
+    : await listAwaitedRuns(saver, run.spec.runId, ports.clock.wallMs());
+  // Only the caller's own rule shows where this process is.
+  const children = await listAwaitedChildren(saver, run.spec, ports, (rule) => isWithinRule(host!.residency, rule));
+  // A coordinator inside the run's rule then notes the children, and a later search finds them among the awaited runs.
+  if (!children && !isWaitingInLine) await requestLoan(saver, run.spec, caller.runId);
+  return [...ahead, ...(children ?? [])];
 }
 
 async function readKeyHolders(saver: Saver, run: RunRecord): Promise<readonly string[]> {

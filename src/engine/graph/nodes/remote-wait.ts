@@ -5,7 +5,10 @@ import type { RunSpec } from "../../../run/run-record.ts";
 import { currentContextOrNone } from "./node-context.ts";
 
 export interface RemoteWait {
+  /** The ID as the client knows it. */
   readonly runId: string;
+  /** Asks the server which tenant the client's credentials are confined to. The store has that tenant's IDs under a prefix. */
+  readTenant(): Promise<string | undefined>;
   /** Whether the run with this ID in the task's own store is the awaited one. The server may have another store. */
   isSameRun(spec: RunSpec): boolean | Promise<boolean>;
   isOver(): boolean;
@@ -25,6 +28,7 @@ export function beginRemoteWait(wait: RemoteWait): Promise<void> | undefined {
 export function announceWaits<Runs extends RunsApi>(runs: Runs): Runs {
   const describe = (runId: string, isOver: () => boolean): RemoteWait => ({
     runId,
+    readTenant: async () => (await runs.getPermissions?.({}))?.tenant,
     isSameRun: async ({ createdAtMs }) => Math.abs((await runs.get(runId)).createdAtMs - createdAtMs) < 1,
     isOver,
   });

@@ -1,4 +1,7 @@
-/** Asks a coordinator to lend a holder's permit to a run that the holder waits for. */
+/**
+ * Asks a coordinator to lend a holder's permit to a run that the holder waits for. If that run is in no line, the coordinator notes its
+ * children instead, because a residency rule may keep the holder from listing them.
+ */
 
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { RunSpec } from "../../../run/run-record.ts";

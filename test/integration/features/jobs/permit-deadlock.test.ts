@@ -1,8 +1,9 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { connectRuns } from "../../../../adapters/edge/mod.ts";
 import { type JobOptions, type WorkflowContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import { tokenAccess } from "../../../../src/run/auth/bearer-tokens.ts";
 import { connectGraph } from "../../../../src/sdk/agent/remote/mod.ts";
 import { createDeployment } from "../job-apps.ts";
 
@@ -146,12 +147,14 @@ test.each([{ limit: 2 }, { limit: 2, releaseWhileWaiting: true }, { limit: 2, ke
 );
 
 /** Connects to an app's handler, which cannot see the async context of the calling task. */
-async function connectTo(app: Pick<App, "handler">, name: string) {
-  const [handler, outsideTasks] = [app.handler({ access: "open" }), AsyncLocalStorage.snapshot()];
+async function connectTo(app: Pick<App, "handler">, name: string, tenant?: string) {
+  const token = "a-token-of-one-tenant";
+  const access = tenant ? tokenAccess([{ subject: "job", token, actions: ["read", "run"], tenant }]) : "open";
+  const [handler, outsideTasks] = [app.handler({ access }), AsyncLocalStorage.snapshot()];
   const fetch = (url: string | Request, init?: RequestInit) => outsideTasks(() => handler(new Request(url, init)));
   const url = "http://localhost";
-  const [graph, runs] = [await connectGraph(name, { url, fetch }), connectRuns(url, { fetch })];
-  await runs.workers();
+  const [graph, runs] = [await connectGraph(name, { url, fetch, token }), connectRuns(url, { fetch, token })];
+  await runs.getPermissions?.({});
   const drain = async (items: AsyncIterable<unknown>) => {
     for await (const _ of items);
   };
@@ -169,7 +172,12 @@ async function connectTo(app: Pick<App, "handler">, name: string) {
 type RemoteWait = keyof Awaited<ReturnType<typeof connectTo>>;
 
 /** The run "outer" waits through a server for a run of its own workflow. Returns what became of that wait. */
-async function waitRemotely(options: JobOptions<object>, how: RemoteWait, store: "same" | "other" = "same") {
+async function waitRemotely(
+  options: JobOptions<object>,
+  how: RemoteWait,
+  store: "same" | "other" = "same",
+  tenant?: string,
+) {
   const { ports, start } = createDeployment();
   const awaitedId = store === "same" ? "awaited" : "outer";
   const job = workflow({ name: "job", ...options }, async ({ waits }: { readonly waits?: true }, ctx) => {
@@ -183,8 +191,12 @@ async function waitRemotely(options: JobOptions<object>, how: RemoteWait, store:
   });
   const app = await start({ job });
   const server = store === "same" ? app : await createDeployment().start({ job }, { ports });
-  const remote = await connectTo(server, "job");
-  return await ports.settle(app.graphs.job.submit({ waits: true }, { runId: "outer" }).then((run) => run.result()));
+  const remote = await connectTo(server, "job", tenant);
+  const outer = app.graphs.job.submit({ waits: true }, { runId: "outer", ...(tenant && options.key && { tenant }) });
+  return await ports.settle(
+    outer.then((run) => run.result()),
+    { limitMs: 120_000 },
+  );
 }
 
 test.each<RemoteWait>([...handleWaits, "invoke", "stream"])("%s through a server lends the permit", async (how) => {
@@ -194,6 +206,18 @@ test.each<RemoteWait>([...handleWaits, "invoke", "stream"])("%s through a server
 test.each(handleWaits)("%s through a server is refused if the caller holds the key in that store", async (how) => {
   expect(await waitRemotely({ key: () => "k" }, how)).toBe("permit-deadlock");
   expect(await waitRemotely({ key: () => "k" }, how, "other")).toBe("allowed");
+});
+
+test.each<RemoteWait>([...handleWaits, "invoke", "stream"])(
+  "%s with a tenant's token lends the permit",
+  async (how) => {
+    expect(await waitRemotely({ concurrency: 1 }, how, "same", "acme")).toBe("allowed");
+  },
+);
+
+test.each(handleWaits)("%s with a tenant's token is refused if the caller holds the key", async (how) => {
+  expect(await waitRemotely({ key: () => "k" }, how, "same", "acme")).toBe("permit-deadlock");
+  expect(await waitRemotely({ key: () => "k" }, how, "other", "acme")).toBe("allowed");
 });
 
 test.each([
@@ -229,4 +253,33 @@ test.each([
   await ports.advance(15_000);
   for (const prefix of ["line/", "inline/", "linecheck/"])
     expect(await openStore().listDocuments({ prefix, limit: 1 })).toEqual([]);
+});
+
+test.each([
+  ["eu-west-1", 1],
+  ["us-east-1", 1],
+  ["us-east-1", 5],
+])("a holder in %s lends its permit %i levels below a run with a narrower rule", async (region, depth) => {
+  const { ports, start, openStore } = createDeployment("eu-west-1");
+  const concurrency = { name: "vendor", limit: 1 };
+  const leaf = workflow({ name: "restricted-leaf", concurrency }, (text: string) => text.length);
+  const restricted = workflow("restricted", async (level: number, ctx): Promise<number> => {
+    await ctx.sleep(5_000);
+    return await (level > 1 ? ctx.runChild(restricted, level - 1) : ctx.runChild(leaf, "private"));
+  });
+  const holder = workflow({ name: "unrestricted-holder", concurrency }, (_: number, ctx) =>
+    ctx.task("wait", async (): Promise<unknown> => await eu.graphs.restricted.run("awaited").result()),
+  );
+  const store = openStore();
+  const reads = [vi.spyOn(store, "getDocument"), vi.spyOn(store, "listDocuments")];
+  // The other replica reads the store's reminders as often as it would in real time.
+  const { skipsPeriodicChecks: _skips, ...pollingPorts } = ports;
+  const eu = await start({ restricted, leaf }, { ports: pollingPorts });
+  const app = await start({ holder }, { store, region });
+  await ports.settle(eu.graphs.restricted.submit(depth, { runId: "awaited", residency: "eu" }));
+  const run = await ports.settle(app.graphs.holder.submit(0));
+  expect(await ports.settle(run.result(), { limitMs: 600_000 })).toBe(7);
+  const read = await Promise.all(reads.flatMap(({ mock }) => mock.results.map(({ value }) => value)));
+  const hasReadLog = read.flat().some((document) => document && Buffer.from(document.value).includes("private"));
+  if (region === "us-east-1") expect(hasReadLog).toBe(false);
 });

@@ -38,7 +38,7 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   resume(runId: string, line?: string): Promise<ResumeOutcome>;
   /** Resolves with false if only a process in another region may replace the run. */
   replace(runId: string, replaces: Replaces, replacedBy: string | undefined): Promise<boolean>;
-  /** Lets a waiting record use the permits of `lender` and its ancestors. Resolves with false as `replace` does. */
+  /** Acts on a `requestLoan`. Resolves with false as `replace` does. */
   lend(runId: string, lender: string): Promise<boolean>;
   /** Whether this process has a workflow with a key, a limit or a throttle. */
   readonly declaresLines: () => boolean;
