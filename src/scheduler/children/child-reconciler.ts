@@ -63,10 +63,14 @@ export class ChildReconciler {
   readonly #missingSinceMs: Map<number, number> = new Map();
   /** The positions of the submissions whose runs this process may have stored. */
   readonly #submitted: Set<number> = new Set();
+  /** The positions of the children that have been reported as waiting for a process in their regions. */
+  readonly #reportedAsLeft: Set<number> = new Set();
   #errors: unknown[] = [];
   #refusals = 0;
   /** Whether the last pass left a child waiting for room in the queue. */
   isBlocked = false;
+  /** Whether the last pass left a child's admission to a process in the child's regions. */
+  hasLeftChildren = false;
   /** Whether the last pass stopped early, or the log changed too late for it to act. */
   mayHaveMore = false;
 
@@ -89,6 +93,7 @@ export class ChildReconciler {
     this.#graphs.clear();
     this.#parentRule = undefined;
     this.isBlocked = false;
+    this.hasLeftChildren = false;
     await this.#inBatches([...ended], ([childId, run]) => this.#onEnded(log.find(childId), run));
     await this.#append();
     const { position } = log.state;
@@ -211,9 +216,35 @@ export class ChildReconciler {
       else if (child.cancelError) await this.#fail(child, fromErrorValue(child.cancelError));
       else if (child.cancelled) await this.#fail(child, new AgentmaticError("Cancelled", "the run was cancelled"));
       else if (child.isAdmitted && !this.#unconfirmed.has(child.index)) return await this.#failIfStillMissing(child);
+      else if (child.start.hasHandle && (await this.#mustLeaveToRegion(child))) return this.#leaveToRegion(child);
       else if (!(await this.#admit(child, run))) return;
     }
     this.#checked.set(current, phaseOf(child));
+  }
+
+  /**
+   * `startChild` has accepted the child through a coordinator inside the child's rule, and this one may have taken over since. A
+   * refusal would end the child without a run, and its parent may never ask for the result.
+   */
+  async #mustLeaveToRegion(child: Child): Promise<boolean> {
+    const readRules = async () => {
+      // The admission reports an unknown graph or a lost payload.
+      const graph = await this.#resolveGraph(child).catch(() => undefined);
+      const extras = await readExtras(this.#log, child).catch((thrown: unknown) =>
+        isInfrastructureError(thrown) ? Promise.reject(thrown) : undefined,
+      );
+      return [graph?.residency, extras?.residency].filter((rule) => rule !== undefined);
+    };
+    return (await this.#host.mustLeaveToRegion?.(this.#log.idOf(child), readRules)) === true;
+  }
+
+  #leaveToRegion(child: Child): void {
+    this.hasLeftChildren = true;
+    if (this.#reportedAsLeft.has(child.index)) return;
+    this.#reportedAsLeft.add(child.index);
+    const text =
+      "A started child is outside this coordinator's region; it waits for a coordinator in its allowed regions";
+    this.#host.ports.logger.log("warn", text, { runId: this.#log.idOf(child), graph: child.start.graph });
   }
 
   /** After a failover, the supervisor that logged the admission may be about to repeat it (P32). */

@@ -4,6 +4,7 @@ import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core
 import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
+import { allowsRegion } from "../../run/residency/rule.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
@@ -34,6 +35,12 @@ export function createChildHost(
     ports,
     firesTimers: true,
     isInRegion: async (threadId) => !enforcer.canBeExcluded(threadId) || (await reader.mayReadThread(threadId)),
+    async mustLeaveToRegion(threadId, readRules) {
+      const rules = enforcer.canBeExcluded(threadId) ? await readRules() : [];
+      if (rules.every((rule) => enforcer.isInside(rule))) return false;
+      const storeRegion = await enforcer.storeRegion(threadId);
+      return rules.every((rule) => allowsRegion(rule, storeRegion));
+    },
     async resolveGraph(name, threadId, preferredVersion) {
       await coordinator.connect();
       const graph = await resolveGraphVersion(coordinator, name, threadId, preferredVersion);

@@ -98,7 +98,8 @@ export class SupervisedParent {
       try {
         const mayRun = !this.#isReleased && (await this.#host.isInRegion(this.#parent.threadId));
         delayMs = mayRun ? await this.#pass(changes) : undefined;
-        pass.resolve(mayRun);
+        // The timer stays due for a process in the child's regions. This one could otherwise always be the first to fire the next.
+        pass.resolve(mayRun && !this.#opened?.reconciler.hasLeftChildren);
       } catch (thrown) {
         for (const change of changes) this.#changes.add(change);
         // An application often closes its store as soon as the parent has ended.
@@ -142,7 +143,7 @@ export class SupervisedParent {
     if (log.isObsolete) return await startAgain();
 
     const isOver = checksParent && !(active && !active.state.pause) && log.state.isSettled && wakeDelayMs === undefined;
-    if (checksAll && !isOver) {
+    if (checksAll && !isOver && !reconciler.hasLeftChildren) {
       const intervalMs = childCheckIntervalMs(log.state, ports);
       await log.setTimer(intervalMs);
       this.#checkAllAtMs = ports.clock.wallMs() + intervalMs;

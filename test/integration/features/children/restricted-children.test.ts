@@ -1,5 +1,5 @@
 /** What a child with a stricter residency rule hands to its parent stays under that rule. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import {
   type AgentmaticError,
   Command,
@@ -18,6 +18,7 @@ import { collect } from "../../../support/collect.ts";
 import { inApp } from "../../../support/in-app.ts";
 import { until } from "../../../support/wait.ts";
 import { InProcessCluster } from "../in-process-cluster.ts";
+import { createDeployment } from "../job-apps.ts";
 
 const region = "eu-west-1";
 const secret = "EU-SECRET";
@@ -163,5 +164,43 @@ test.each(["us"])(
     expect(code).toBe("ResidencyViolation");
     expect(await app.saver.getRun(childId)).toMatchObject({ state: { status: "failed" } });
     expect(await ruleOf(app.saver)).toBeUndefined();
+  },
+);
+
+test.each(["graph", "call"])(
+  "a coordinator outside the %s's rule leaves a started child to one inside",
+  async (how) => {
+    const { ports, start, openStore, warnings } = createDeployment(region);
+    const inside = workflow({ name: "inside", ...(how === "graph" && inEu) }, (text: string) => `${text} ${secret}`);
+    const starter = workflow("starter", async (_: number, ctx) => {
+      const child = await ctx.startChild(inside, "input", how === "call" ? inEu : {});
+      return child.runId;
+    });
+    // The first coordinator stops before it has admitted the child.
+    const first = openStore();
+    const crashing = await start({ starter, inside }, { store: first });
+    const getRun = first.getRun.bind(first);
+    vi.spyOn(first, "getRun").mockImplementation((id, options) =>
+      id.includes("~c") ? new Promise(() => undefined) : getRun(id, options),
+    );
+    const childId = await ports.settle(crashing.graphs.starter.invoke(0, { threadId: "t" }));
+    await ports.settle(crashing.close({ drainMs: 0 }));
+    await ports.advance(10_000);
+
+    const store = openStore();
+    const reads = [vi.spyOn(store, "getDocument"), vi.spyOn(store, "listDocuments")];
+    await start({ starter, inside }, { store, region: "us-west-1" });
+    await ports.advance(60_000);
+    expect(await store.getRun(childId)).toBeUndefined();
+    expect(warnings.filter((text) => text.startsWith("A started child"))).toEqual([
+      expect.stringContaining("it waits"),
+    ]);
+
+    const eu = await start({ starter, inside });
+    await ports.advance(1_000);
+    expect(await ports.settle(eu.runs.wait(childId))).toMatchObject({ output: `input ${secret}` });
+    await ports.advance(60_000);
+    const read = await Promise.all(reads.flatMap(({ mock }) => mock.results.map(({ value }) => value)));
+    expect(Buffer.concat(read.flat().flatMap((document) => document?.value ?? [])).includes(secret)).toBe(false);
   },
 );
