@@ -3,8 +3,10 @@ import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/re
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { TimerTask } from "../../run/store/timer-documents.ts";
+import { finishCancellation } from "../../storage/cancellation/successor-canceller.ts";
 import { deleteRunIfIdle } from "../../storage/retention/deletion/discard-late-tick.ts";
 import { ThreadHistory } from "../../storage/retention/deletion/thread-history.ts";
+import { createChildHost } from "../children/coordinator-child-host.ts";
 import { fireStaffReminder } from "./staff-reminder.ts";
 
 /** Does what the process that stored the task may have left undone. Resolves with false if the timer must fire again. */
@@ -23,6 +25,10 @@ export async function finishTimerTask(
       // The turn's version may no longer have workers.
       return await accept({ ...request, graph: await resolveGraphVersion(coordinator, name, spec.threadId, version) });
     });
+    return true;
+  }
+  if (task.kind === "cancel-successors") {
+    await finishCancellation(createChildHost(coordinator, accept), run, task);
     return true;
   }
   if (!isTerminal(state.status)) return false;

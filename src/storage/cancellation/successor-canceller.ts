@@ -7,12 +7,16 @@
  *
  * The cancellation is therefore added to the child log of each run and descendant. Whatever is admitted from that log later inherits it, and
  * starts cancelled if it is selected. The caller waits for the admissions that were under way, and continues with their runs.
+ *
+ * A caller outside a run's regions may not read that log. It stores a timer, and a coordinator inside them continues from that run.
  */
 
 import { type Ports, sleep } from "../../ports.ts";
 import { type CancellationTerms, directOnlyTerm, isSelected } from "../../run/cancellation-terms.ts";
 import { tenantOf } from "../../run/owner.ts";
 import { isEnding, noteOf, type RunRecord } from "../../run/run-record.ts";
+import { writeDocument } from "../../run/store/collections.ts";
+import { type CancellationTask, encodeTimer } from "../../run/store/timer-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { ChildLog } from "../waits/children/child-log.ts";
 import type { Child } from "../waits/children/child-log-state.ts";
@@ -38,12 +42,14 @@ export class SuccessorCanceller {
   readonly cancelled: string[] = [];
   readonly #host: CancellationHost;
   readonly #terms: CancellationTerms;
+  readonly #sparedId: string | undefined;
   readonly #visited: Set<string>;
 
   /** `sparedId` names a run that is left alone, with all of its descendants. */
   constructor(host: CancellationHost, terms: CancellationTerms, sparedId?: string) {
     this.#host = host;
     this.#terms = terms;
+    this.#sparedId = sparedId;
     this.#visited = new Set(sparedId === undefined ? [] : [sparedId]);
   }
 
@@ -59,6 +65,8 @@ export class SuccessorCanceller {
         // The log is written first. After a crash, a run that is still unfinished is found again.
         const log = await this.#markLog(run);
         if (await this.#cancelIfSelected(run)) cancelled.add(run);
+        // The timer comes last, so that a refused cancellation has no effect.
+        if (!log) await this.#leaveToRegion(run);
         return [...(await this.#readSuccessors(log, run)), ...(await this.#readPassedRun(run))];
       });
       for (const run of runs) if (cancelled.has(run)) this.cancelled.push(run.spec.runId);
@@ -69,9 +77,11 @@ export class SuccessorCanceller {
   /** Cancels the selected runs that these events have started or have yet to start. The work of their other listeners is left alone. */
   async cancelListenersOf(events: readonly RunRecord[]): Promise<void> {
     const terms = [...this.#terms, directOnlyTerm];
-    const started = await mapInBatches(events, async (event) =>
-      this.#readSuccessors(await this.#markLog(event, terms), event),
-    );
+    const started = await mapInBatches(events, async (event) => {
+      const log = await this.#markLog(event, terms);
+      if (!log) await this.#leaveToRegion(event, true);
+      return await this.#readSuccessors(log, event);
+    });
     await this.cancel(started.flat().filter((run) => isSelected(run, terms)));
   }
 
@@ -89,23 +99,35 @@ export class SuccessorCanceller {
   /** A worker may have claimed a waiting run just before its cancellation. */
   async #markIfStarted({ spec }: RunRecord): Promise<ChildLog | undefined> {
     const current = await this.#host.saver.getRun(spec.runId, { omitInput: true });
-    return current?.state.base === undefined ? undefined : await this.#markLog(current);
+    if (current?.state.base === undefined) return undefined;
+    const log = await this.#markLog(current);
+    if (!log) await this.#leaveToRegion(current);
+    return log;
   }
 
-  /** Returns the run's log, which has the cancellation if a run may still be admitted from it. */
+  async #leaveToRegion(run: RunRecord, onlyListeners?: true): Promise<void> {
+    const { saver, ports } = this.#host;
+    const { runId, threadId, createdAtMs } = run.spec;
+    const task: CancellationTask = {
+      kind: "cancel-successors",
+      createdAtMs,
+      retries: countRetries(run),
+      terms: this.#terms,
+      sparedId: this.#sparedId,
+      onlyListeners,
+    };
+    await writeDocument(saver, encodeTimer({ runId, threadId, task, dueMs: ports.clock.wallMs() }, ports.ids));
+  }
+
+  /** Returns the run's log, which has the cancellation if a run may still be admitted from it. Returns undefined outside the run's regions. */
   async #markLog(run: RunRecord, terms = this.#terms): Promise<ChildLog | undefined> {
     const { saver, ports } = this.#host;
     const { spec, state } = run;
-    if (!(await this.#host.isInRegion(spec.threadId))) {
-      const text = "A run outside this process's region was cancelled, but a run that it is submitting may still start";
-      if (isSelected(run, this.#terms) && state.status === "running")
-        ports.logger.log("warn", text, { runId: spec.runId });
-      return undefined;
-    }
+    if (!(await this.#host.isInRegion(spec.threadId))) return undefined;
     const log = await ChildLog.read(saver, spec, ports);
     // A cancellation does not wait for a write to the log that is in flight.
     const mayWrite = !isEnding(state.status) || (state.status === "cancelled" && state.base !== undefined);
-    const retries = noteOf(state).reopened?.count ?? 0;
+    const retries = countRetries(run);
     const isMarked = log.state.cancellations.get(terms.join())?.retries === retries;
     if ((mayWrite || log.state.counts.unfinished > 0) && !isMarked && !log.state.isClosed)
       await log.append([{ type: "cancellation", terms, retries }]);
@@ -164,6 +186,21 @@ export class SuccessorCanceller {
     // A submission may have joined a run that someone else has started.
     return run && starterOf(run) === log.parent.runId ? run : undefined;
   }
+}
+
+/** Continues a cancellation that a process outside the run's regions has left to this one. */
+export async function finishCancellation(
+  host: CancellationHost,
+  run: RunRecord,
+  task: CancellationTask,
+): Promise<void> {
+  if (task.createdAtMs !== run.spec.createdAtMs || task.retries !== countRetries(run)) return;
+  const canceller = new SuccessorCanceller(host, task.terms, task.sparedId);
+  await (task.onlyListeners ? canceller.cancelListenersOf([run]) : canceller.cancel([run]));
+}
+
+function countRetries({ state }: RunRecord): number {
+  return noteOf(state).reopened?.count ?? 0;
 }
 
 /** Returns the ID of the run that has submitted this one, or whose child it is. */

@@ -1,11 +1,14 @@
 /** A cancellation by key, filter or event leaves no successor, at whichever store call of a paging sync it arrives. */
 
-import { describe, expect, it, onTestFinished } from "vitest";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { event, type Workflow, type WorkflowContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { applyRepairs, previewRepairs, type RepairRequest } from "../../../../src/run/api/repair/repair-runs.ts";
 import type { RunQuery } from "../../../../src/run/store/run-store-interface.ts";
+import { root } from "../../../support/imports.ts";
 import { sampled } from "../../../support/seed.ts";
 import { createDeployment } from "../job-apps.ts";
 
@@ -188,4 +191,87 @@ it("finds a job that passes on to its successor during each scan of a store with
   const { cancelled } = await ports.settle((await app.graphs.uninstalled.submit({})).result());
   expect(cancelled).toEqual([`page-${current}`]);
   expect(current).toBeLessThan(99);
+});
+
+it("cancels a task's own submission if that has the key, and otherwise leaves it", async () => {
+  const { start, ports } = createDeployment();
+  const sync = workflow(
+    { name: "submitting-sync", key: (org: string) => org },
+    async (org: string, ctx): Promise<void> => {
+      const submit = async (next: string): Promise<string> =>
+        (await app.graphs.sync.submit(next, { runId: `next-${next}` })).id;
+      if (ctx.runId === "first") await ctx.task("next", () => Promise.all([org, "other"].map(submit)));
+      await ctx.waitForSignal("never");
+    },
+  );
+  const app = await start({ sync });
+  await ports.settle(app.graphs.sync.submit("org", { runId: "first" }));
+  await ports.advance(1_000);
+  expect(await ports.settle(app.graphs.sync.cancel({ key: "org" }))).toEqual(["first", "next-org"]);
+  expect(await app.runs.get("next-other")).toMatchObject({ status: "interrupted" });
+});
+
+describe("a cancellation from outside the run's regions", () => {
+  async function deployInTwoRegions() {
+    const { start, ports, openStore } = createDeployment("eu-west-1");
+    const fetched: number[] = [];
+    const sync: Workflow<number, void> = workflow(
+      { name: "pinned-sync", key: () => "org", cancelOn: uninstalled },
+      async (page: number, ctx) => {
+        await ctx.task("fetch", () => fetched.push(page));
+        if (page === 1) await ctx.submit(relay, "private");
+        if (page === 1) await ctx.waitForSignal("never");
+      },
+    );
+    const relay = workflow("pinned-relay", async (_: string, ctx): Promise<void> => {
+      await ctx.sleep(60_000);
+      await ctx.submit(sync, 2);
+    });
+    const graphs = { uninstalled, relay, sync: sync as typeof sync & { cancel(options: object): Promise<string[]> } };
+    const store = openStore();
+    const reads = [vi.spyOn(store, "getDocument"), vi.spyOn(store, "listDocuments")];
+    const [us, eu] = [await start(graphs, { store, region: "us-east-1" }), await start(graphs)];
+    const first = await ports.settle(eu.graphs.sync.submit(1, { runId: "first", residency: "eu" }));
+    await ports.advance(1_000);
+    const cancelBy = {
+      key: () => us.graphs.sync.cancel({ key: "org" }),
+      event: async () => await (await us.graphs.uninstalled.submit({})).result(),
+      filter: () => previewRepairs(us.runs, { action: "cancel", where: { graph: "pinned-sync" } }),
+    };
+    const finish = async () => {
+      // In virtual time, only a replica that starts reads the timers of others.
+      await start(graphs);
+      await ports.advance(90_000);
+      const read = await Promise.all(reads.flatMap(({ mock }) => mock.results.map(({ value }) => value)));
+      expect(Buffer.concat(read.flat().flatMap((document) => document?.value ?? [])).includes("private")).toBe(false);
+    };
+    return { ports, store, first, fetched, cancelBy, finish };
+  }
+
+  it("by event stops the successor", async () => {
+    const { ports, first, fetched, cancelBy, finish } = await deployInTwoRegions();
+    await ports.settle(cancelBy.event());
+    await finish();
+    expect([(await first.get()).status, fetched]).toEqual(["cancelled", [1]]);
+  });
+
+  it.each([false, true])("is finished from a stored timer, unless the run has been retried: %s", async (isRetried) => {
+    const { ports, store, first, fetched, finish } = await deployInTwoRegions();
+    await ports.settle(first.cancel());
+    if (isRetried) await ports.settle(first.retry().then(() => first.signal("never")));
+    const timer = JSON.parse(readFileSync(join(root, "test/fixtures/events/cancellation-timer.json"), "utf8"));
+    timer.task.createdAtMs = (await store.getRun(first.id, { omitInput: true }))!.spec.createdAtMs;
+    const value = new TextEncoder().encode(JSON.stringify(timer));
+    await store.putDocument({ key: "timer/0000000000000001.a", version: "a", expected: null, value });
+    await finish();
+    expect(fetched).toEqual(isRetried ? [1, 2] : [1]);
+  });
+
+  it("by key is refused, and by filter does not select the run", async () => {
+    const { ports, first, cancelBy, finish } = await deployInTwoRegions();
+    await expect(ports.settle(cancelBy.key())).rejects.toMatchObject({ code: "ResidencyViolation" });
+    expect((await ports.settle(cancelBy.filter())).runs).toEqual([]);
+    await finish();
+    expect((await first.get()).status).not.toBe("cancelled");
+  });
 });
