@@ -173,7 +173,7 @@ test.each(["graph", "call"])(
     const { ports, start, openStore, warnings } = createDeployment(region);
     const inside = workflow({ name: "inside", ...(how === "graph" && inEu) }, (text: string) => `${text} ${secret}`);
     const starter = workflow("starter", async (_: number, ctx) => {
-      const child = await ctx.startChild(inside, "input", how === "call" ? inEu : {});
+      const child = await ctx.startChild(inside, secret, how === "call" ? inEu : {});
       return child.runId;
     });
     // The first coordinator stops before it has admitted the child.
@@ -198,7 +198,7 @@ test.each(["graph", "call"])(
 
     const eu = await start({ starter, inside });
     await ports.advance(1_000);
-    expect(await ports.settle(eu.runs.wait(childId))).toMatchObject({ output: `input ${secret}` });
+    expect(await ports.settle(eu.runs.wait(childId))).toMatchObject({ output: `${secret} ${secret}` });
     await ports.advance(60_000);
     const read = await Promise.all(reads.flatMap(({ mock }) => mock.results.map(({ value }) => value)));
     expect(Buffer.concat(read.flat().flatMap((document) => document?.value ?? [])).includes(secret)).toBe(false);
