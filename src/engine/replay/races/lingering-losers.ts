@@ -9,8 +9,8 @@ import type { KernelState } from "../kernel-state.ts";
 
 /** A lingering task loses its log, stream and usage, so one that is merely slow gets this long to end within the attempt. */
 const graceMs = 10_000;
-/** The grace if the function's waits can end in memory, so that a pause only frees the run's slot. */
-const idleGraceMs = 300_000;
+/** The grace if a pause only frees the run's slot, or if a loser has made calls, and so may have to run again after the pause. */
+const longGraceMs = 300_000;
 
 /** The part of `FunctionEnding` that this class needs. */
 interface Ending {
@@ -41,11 +41,7 @@ export class LingeringLosers {
     if (delayMs === undefined) return;
     const onDue = () => {
       this.#timer = undefined;
-      // A task may be waiting for its retry or its rate limit. One with calls of its own needs this attempt to store them.
-      const areReady = [...this.#kernel.open.running].every(
-        ({ lingering }) => lingering && !lingering.attempt.callCount,
-      );
-      if (areReady && this.#findDelayMs() === delayMs) this.#leaveLosers();
+      if (canLeaveTasks(this.#kernel) && this.#findDelayMs() === delayMs) this.#leaveLosers();
       else this.update();
     };
     const { timers } = this.#kernel.attempt.options.scope.ports;
@@ -63,27 +59,40 @@ export class LingeringLosers {
     const needsPause = isClosed || this.#needsPause();
     // Other code may wait for an async function unseen, and a lingering task's outcome wakes no run.
     if (!needsPause && losers.some(({ promise }) => !promise.hasLostRace)) return undefined;
+    const hasCalls = losers.some(({ lingering }) => lingering?.attempt.callCount);
+    // A loser's next call has to wait for the next wake-up, which is too high a price for a slot.
+    if (!needsPause && hasCalls) return undefined;
     if (needsPause && losers.every(({ lingering }) => lingering?.isElsewhere)) return 0;
     // A closing worker waits for its attempts, but not for lingering tasks.
     if (attempt.options.scope.drainLeftMs?.() !== undefined) return undefined;
-    return needsPause ? graceMs : idleGraceMs;
+    return needsPause && !hasCalls ? graceMs : longGraceMs;
   }
 
   #leaveLosers(): void {
     const kernel = this.#kernel;
-    const { log, open, attempt } = kernel;
     if (!this.#ending.isClosed) this.#ending.pause();
-    for (const call of [...open.running]) {
-      open.running.delete(call);
-      const leaving = call.lingering!.leave();
-      leaving.catch((thrown: unknown) => attempt.options.scope.cancellation.root.stop(thrown));
-      kernel.storeBeforeEnd(leaving);
-      kernel.storeBeforeEnd(markLingered(log, call.slot));
-    }
+    kernel.storeBeforeEnd(leaveTasks(kernel));
     kernel.scheduleTurn();
   }
 }
 
+/** Whether all running calls of a function can linger. A task cannot while it waits for its retry or its rate limit. */
+export function canLeaveTasks({ open }: KernelState): boolean {
+  return [...open.running].every(({ lingering }) => lingering?.canLeave());
+}
+
+/** Lets those calls linger. Resolves once the run may pause, and never rejects. */
+export function leaveTasks({ log, open, attempt }: KernelState): Promise<unknown> {
+  const writes = [...open.running].flatMap((call) => {
+    open.running.delete(call);
+    const leaving = call.lingering!.leave();
+    leaving.catch((thrown: unknown) => attempt.options.scope.cancellation.root.stop(thrown));
+    return [leaving, markLingered(log, call.slot)];
+  });
+  return Promise.allSettled(writes);
+}
+
 function isUnneededLoser(call: Call): boolean {
-  return call.promise.hasLostRace || (isLoser(call) && !call.races!.some(({ race }) => race.isLoserAwaited));
+  if (call.promise.hasLostRaceExceptForCatch) return true;
+  return isLoser(call) && !call.races!.some(({ race }) => race.isLoserAwaited);
 }
