@@ -1,6 +1,7 @@
 /** The first execution gets what a replay gets: copies of results, arguments, input and answers. */
 import { describe, expect, test, vi } from "vitest";
-import { Annotation, Command, MemorySaver, START, StateGraph, workflow } from "../../../../src/mod.ts";
+import type { App } from "../../../../adapters/app/mod.ts";
+import { Annotation, Command, MemorySaver, START, StateGraph, type Workflow, workflow } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
 import { dayMs, type Program, retryPolicy, TestThread } from "./test-thread.ts";
@@ -191,14 +192,18 @@ describe("calls that share an object each use its value at their call", () => {
   });
 });
 
-describe("a node that submits and then pauses", () => {
+describe.each(["graphs", "runs"])("a node that submits through app.%s and then pauses", (api) => {
   async function submitInNode(listInputs: () => readonly string[], threadIds = ["t"]) {
     const ports = virtualPorts();
     const send = vi.fn((_to: string) => undefined);
     const mail = workflow("mail", (to: string, ctx) => ctx.task("send", send, to));
     const graph = new StateGraph({ ok: Annotation<boolean>() })
       .addNode("notify", async (_, ctx): Promise<{ ok: boolean }> => {
-        await Promise.all(listInputs().map((to) => app.graphs.mail.submit(to, { delayMs: 10 })));
+        const submit = (input: string): Promise<unknown> =>
+          api === "graphs"
+            ? app.graphs.mail.submit(input, { delayMs: 10 })
+            : app.runs.submit({ graph: "mail", input, delayMs: 10 });
+        await Promise.all(listInputs().map(submit));
         await ctx.sleep(dayMs);
         return { ok: ctx.interrupt("go on?") };
       })
@@ -225,5 +230,50 @@ describe("a node that submits and then pauses", () => {
   test("loses no submission whose input has changed", async () => {
     const inputs = ["ada", "bob", "ada"];
     expect(await submitInNode(() => inputs.splice(0, 1))).toEqual(["ada", "bob"]);
+  });
+
+  /** Executes the node twice, for the tenant "acme". */
+  async function submitTwice(job: Workflow<string, unknown>, submit: (app: App<{ job: typeof job }>) => unknown) {
+    const ports = virtualPorts();
+    const graph = new StateGraph({ ok: Annotation<boolean>() })
+      .addNode("notify", async (_, ctx): Promise<void> => {
+        await submit(app);
+        await ctx.sleep(dayMs);
+      })
+      .addEdge(START, "notify")
+      .compile({ name: "graph" });
+    const app = await inApp({ graph, job }, undefined, ports);
+    await ports.settle(app.graphs.graph.invoke({}, { threadId: "t", tenant: "acme", onWait: "return" }));
+    await ports.advance(dayMs + 60_000);
+    return (await ports.settle(app.runs.searchRuns({ graph: job.name }))).runs;
+  }
+
+  test("gives its run the tenant's prefix", async () => {
+    const threadId = "acme/mail";
+    const runs = await submitTwice(
+      workflow("prefixed", (_: string) => 1),
+      (app) =>
+        api === "graphs"
+          ? app.graphs.job.submit("", { threadId })
+          : app.runs.submit({ graph: "prefixed", input: "", threadId }),
+    );
+    expect(runs.map(({ runId }) => runId)).toEqual([expect.stringMatching(/^acme\//)]);
+  });
+
+  test.each([[["a", "a"]], [["a", "b"]]])("sends each distinct signal of %j once", async (payloads) => {
+    const [unsent, taken] = [[...payloads], [] as unknown[]];
+    const job = workflow({ name: "signalled", key: (key: string) => key }, async (_: string, ctx) => {
+      for (;;) {
+        const payload = await ctx.waitForSignal("note");
+        await ctx.task("take", () => void taken.push(payload));
+      }
+    });
+    await submitTwice(job, (app) => {
+      const signal = ["note", unsent.shift()!] as const;
+      return api === "graphs"
+        ? app.graphs.job.submit("k", { signal })
+        : app.runs.submit({ graph: "signalled", input: "k", signal });
+    });
+    expect(taken).toEqual([...new Set(payloads)]);
   });
 });
