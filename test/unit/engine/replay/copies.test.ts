@@ -233,7 +233,10 @@ describe.each(["graphs", "runs"])("a node that submits through app.%s and then p
   });
 
   /** Executes the node twice, for the tenant "acme". */
-  async function submitTwice(job: Workflow<string, unknown>, submit: (app: App<{ job: typeof job }>) => unknown) {
+  async function submitTwice<Output>(
+    job: Workflow<string, Output>,
+    submit: (app: App<{ job: typeof job }>) => unknown,
+  ) {
     const ports = virtualPorts();
     const graph = new StateGraph({ ok: Annotation<boolean>() })
       .addNode("notify", async (_, ctx): Promise<void> => {
