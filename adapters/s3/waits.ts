@@ -16,7 +16,14 @@ import {
 } from "../../src/run/store/wait-store-interface.ts";
 import { checkMessage } from "../../src/storage/checkpoint/check-message.ts";
 import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
-import { listThreadsWithMail, readMail, readReply, replaceMessage, send } from "./operations/messages.ts";
+import {
+  listConsumedKeys,
+  listThreadsWithMail,
+  readMail,
+  readReply,
+  replaceMessage,
+  send,
+} from "./operations/messages.ts";
 import { replaceRun } from "./operations/replace-run.ts";
 import { wake } from "./operations/wake-runs.ts";
 import type { StoreContext } from "./store-context.ts";
@@ -49,6 +56,11 @@ export class S3Waits implements WaitStore {
   async readMail(threadId: string): Promise<Mail> {
     await this.#store.checkIds({ threadId });
     return readMail(this.#store, threadId);
+  }
+
+  async listConsumedKeys(threadId: string): Promise<readonly string[]> {
+    await this.#store.checkIds({ threadId });
+    return listConsumedKeys(this.#store, threadId);
   }
 
   async readReply(threadId: string, key: string): Promise<Uint8Array | undefined> {

@@ -21,6 +21,7 @@ export interface MessageStatements {
   readonly sendMessages: string;
   /** Returns the unconsumed messages in any order, or one row with only the count, or no row for an unknown thread. */
   readonly readMail: string;
+  readonly listConsumedKeys: string;
   readonly readReply: string;
   readonly replaceMessage: string;
   readonly eraseMessage: string;
@@ -35,6 +36,8 @@ export function messageStatements(schema: string): MessageStatements {
     sendMessages: sendMessages(schema),
     readMail: `SELECT h.message_count, g.number, g.key, g.data FROM ${schema}.threads h
       LEFT JOIN ${unconsumedOf(schema, "$1")} ON true WHERE h.thread_id = $1`,
+    listConsumedKeys: `SELECT g.key FROM ${schema}.messages g WHERE g.thread_id = $1 AND g.consumed_seq IS NOT NULL
+      ORDER BY g.consumed_seq, g.number`,
     readReply: `SELECT g.reply FROM ${schema}.messages g WHERE ${byKey} AND g.reply IS NOT NULL`,
     replaceMessage: `UPDATE ${schema}.messages g SET data = $3::bytea WHERE ${byKey} AND g.consumed_seq IS NULL`,
     eraseMessage: `UPDATE ${schema}.messages g SET data = NULL, reply = NULL,

@@ -101,6 +101,12 @@ export const readMail: string = `${threadPrelude}${readMessagesHelper}
 return readMessages(ARGV[1], ${maxReplyBytes})
 `;
 
+export const listConsumedKeys: string = `${threadPrelude}
+local keys = {}
+for i, name in ipairs(membersWithPrefix('k')) do keys[i] = string.sub(name, 18) end
+return keys
+`;
+
 /** ARGV: key. */
 export const readReply: string = "return redis.call('HGET', KEYS[2], 'reply:' .. ARGV[1])";
 

@@ -29,6 +29,7 @@ export function createWaits(store: StoreContext): WaitStore {
     send: (message) => send(store, message),
     replaceRun: (run, change) => replaceRun(store, run, change),
     readMail: (threadId) => readMail(store, threadId),
+    listConsumedKeys: (threadId) => listConsumedKeys(store, threadId),
     readReply: (threadId, key) => readReply(store, threadId, key),
     replaceMessage: (threadId, key, data) => replaceMessage(store, threadId, key, data),
     listThreadsWithMail: (query) => listThreadsWithMail(store, query),
@@ -66,6 +67,11 @@ async function readMail(store: StoreContext, threadId: string): Promise<Mail> {
     cursor = (reply as readonly Reply[])[2];
     if (!cursor) return { seen: page.seen, messages };
   }
+}
+
+async function listConsumedKeys(store: StoreContext, threadId: string): Promise<readonly string[]> {
+  await store.checkIds({ threadId });
+  return ((await store.onThread(scripts.listConsumedKeys, threadId, [], reads)) as readonly Reply[]).map(String);
 }
 
 async function readReply(store: StoreContext, threadId: string, key: string): Promise<Uint8Array | undefined> {

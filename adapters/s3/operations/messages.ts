@@ -75,6 +75,13 @@ export function readMail(store: StoreContext, threadId: string): Promise<Mail> {
   });
 }
 
+export function listConsumedKeys(store: StoreContext, threadId: string): Promise<readonly string[]> {
+  return readMailbox(store, threadId, async ({ consumed }) => {
+    const pages = await Promise.all(consumed.pages.map((ref) => store.mailPages.read(ref)));
+    return [...pages.flat(), ...consumed.tail].map(({ key }) => key);
+  });
+}
+
 export function readReply(store: StoreContext, threadId: string, key: string): Promise<Uint8Array | undefined> {
   return readMailbox(store, threadId, async ({ consumed }) => {
     const [found] = await store.mailPages.find(consumed, [key]);

@@ -33,6 +33,11 @@ export function readMail(session: SqliteSession, thread: number): Mail {
   return { seen: readMailbox(session, thread).received, messages: rows.map(({ key, data }) => ({ key, data })) };
 }
 
+export function listConsumedKeys(session: SqliteSession, thread: number): string[] {
+  const rows = session.sql<{ key: string }>(sql.selectConsumedKeys).all(thread);
+  return rows.map(({ key }) => key);
+}
+
 export function readReply(session: SqliteSession, thread: number, key: string): Uint8Array | undefined {
   return session.sql<{ data: Uint8Array | null }>(sql.selectReply).get(thread, key)?.data ?? undefined;
 }

@@ -81,6 +81,10 @@ export class SqliteWaits implements WaitStore {
     return (await this.#onThread("read", threadId, mailbox.readMail)) ?? noMail;
   }
 
+  async listConsumedKeys(threadId: string): Promise<readonly string[]> {
+    return (await this.#onThread("read", threadId, mailbox.listConsumedKeys)) ?? [];
+  }
+
   readReply(threadId: string, key: string): Promise<Uint8Array | undefined> {
     return this.#onThread("read", threadId, (session, thread) => mailbox.readReply(session, thread, key));
   }

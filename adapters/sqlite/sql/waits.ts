@@ -58,6 +58,9 @@ export const selectMessage: string = `
 export const selectReply: string = `
   SELECT data FROM agentmatic_messages WHERE thread = ? AND key = ? AND +is_consumed = 1`;
 
+export const selectConsumedKeys: string = `
+  SELECT key FROM agentmatic_messages WHERE thread = ? AND is_consumed = 1 ORDER BY number`;
+
 export const selectUnconsumed: string = `
   SELECT key, data FROM agentmatic_messages WHERE thread = ? AND is_consumed = 0 ORDER BY number`;
 

@@ -1,4 +1,4 @@
-/** Transfers what a thread has besides its history: its metadata and its unconsumed signals. */
+/** Transfers what a thread has besides its history: its metadata and its signals. */
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
@@ -10,6 +10,7 @@ import {
   decodeSignalList,
   encodeSignalList,
   importSignals,
+  listConsumedSignalKeys,
   removeImportedSignals,
   type SignalList,
 } from "./transfer-signals.ts";
@@ -32,6 +33,8 @@ export async function readHeadAndDocuments(
   threadId: string,
 ): Promise<{ head: ThreadHead | undefined; documents: EncodedValues | undefined }> {
   const read = async () => (await unlessCorrupt(() => readSignals(saver, threadId))) ?? [];
+  // A key that was read after the head could make the copy refuse a signal that it has never had.
+  const consumedKeys = (await unlessCorrupt(() => listConsumedSignalKeys(saver, threadId))) ?? [];
   let signals = await read();
   for (let attempt = 0; attempt < maxReadAttempts; attempt++) {
     const head = await saver.head(threadId);
@@ -39,7 +42,8 @@ export async function readHeadAndDocuments(
     const remaining = new Set(later.map(({ id }) => id));
     if (signals.every(({ id }) => remaining.has(id))) {
       const record = await unlessCorrupt(() => readRecord(saver, threadId));
-      const documents = { ...(record && { record }), ...(later.length > 0 && { inbox: encodeSignalList(later) }) };
+      const inbox = later.length + consumedKeys.length > 0 && encodeSignalList(later, consumedKeys);
+      const documents = { ...(record && { record }), ...(inbox && { inbox }) };
       return { head, documents: Object.keys(documents).length > 0 ? documents : undefined };
     }
     signals = later;

@@ -1,4 +1,4 @@
-/** Transfers a thread's unconsumed signals. Its resumes stay behind with their runs. */
+/** Transfers a thread's unconsumed signals, and the keys of the consumed ones. Its resumes stay behind with their runs. */
 
 import { hashJson } from "../../run/request/metadata.ts";
 import { damagedDocument } from "../../run/store/document-store-interface.ts";
@@ -18,8 +18,16 @@ export interface SignalList {
   readonly keys: readonly string[];
 }
 
-export function encodeSignalList(signals: readonly Keyed<StoredSignal>[]): Uint8Array {
-  const keys = signals.map(({ key }) => key);
+/** The keys of a thread's other messages are longer. */
+const signalKeyPattern = /^[0-9a-f]{24}$/;
+
+export async function listConsumedSignalKeys(saver: Saver, threadId: string): Promise<string[]> {
+  const keys = await saver.waits.listConsumedKeys(threadId);
+  return keys.filter((key) => signalKeyPattern.test(key)).slice(-minRememberedKeys);
+}
+
+export function encodeSignalList(signals: readonly Keyed<StoredSignal>[], consumedKeys: readonly string[]): Uint8Array {
+  const keys = [...consumedKeys, ...signals.map(({ key }) => key)];
   const list: SignalList = { format: 1, signals: signals.filter(({ isDiscarded }) => !isDiscarded), keys };
   return encodeValue(list, "signal");
 }
@@ -62,7 +70,7 @@ export async function restoreConsumedKeys(saver: Saver, threadId: string, list: 
   }
 }
 
-/** Makes an imported thread remember the idempotency keys of the signals that its waits have taken. A store cannot list its keys. */
+/** Makes an imported thread remember the idempotency keys in its history. The export's list lacks those that were consumed while it was read. */
 export async function restoreDeliveredKeys(
   saver: Saver,
   threadId: string,

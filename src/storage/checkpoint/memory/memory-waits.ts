@@ -93,6 +93,10 @@ export class MemoryWaits implements WaitStore {
     return this.#mailboxOf(threadId)?.read() ?? noMail;
   }
 
+  async listConsumedKeys(threadId: string): Promise<readonly string[]> {
+    return [...(this.#mailboxOf(threadId)?.consumed.keys() ?? [])];
+  }
+
   async readReply(threadId: string, key: string): Promise<Uint8Array | undefined> {
     return this.#mailboxOf(threadId)?.consumed.get(key)?.slice();
   }

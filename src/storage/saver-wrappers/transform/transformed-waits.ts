@@ -40,6 +40,7 @@ export function transformedWaits(
       return stored && (await transform.readRecord(stored, true));
     },
     readMail: async (threadId) => await decodeMail(transform, threadId, await inner.readMail(threadId)),
+    listConsumedKeys: (threadId) => inner.listConsumedKeys(threadId),
     async readReply(threadId, key) {
       const reply = await inner.readReply(threadId, key);
       return reply && (await transform.read(reply, replyLocation(threadId, key)));

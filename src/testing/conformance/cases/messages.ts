@@ -37,6 +37,7 @@ const messagesKeepOrder: ConformanceCase = {
     const [saver, other] = [await open(), await open()];
     const { waits } = saver;
     equal(await waits.readMail("thread"), { seen: 0, messages: [] }, "mail of an unknown thread");
+    equal(await waits.listConsumedKeys("thread"), [], "consumed keys of an unknown thread");
     const keys = ["z", "a", ...Array.from({ length: 10 }, (_, index) => `m${index}`)];
     for (const key of keys) equal(await waits.send(message("thread", key)), { isDuplicate: false }, "first message");
     equal(await other.waits.send(message("thread", "a", { data: bytes("second") })), { isDuplicate: true }, "repeat");
@@ -207,6 +208,7 @@ const mailIsLimited: ConformanceCase = {
       equal(await waits.send(message(threadId, key)), { isDuplicate: true }, "repeat of a consumed message");
     await waits.send(message(threadId, "over"));
     equal(await readMessages(saver, threadId), ["answer", "over"], "messages");
+    equal((await waits.listConsumedKeys(threadId)).slice(-minRememberedKeys), latest, "consumed keys");
   },
 };
 

@@ -51,6 +51,16 @@ test("a copy recognizes a signal that its source has consumed, and so does a cop
   }
 });
 
+test("a copy recognizes a signal whose checkpoint has been pruned", async () => {
+  const { source, target, ports, imported } = await setUp();
+  await ports.advance(70_000);
+  await source.prune({ threadId: "t", keepLast: 1 });
+  await importThread(target, exportThread(source, "t"));
+  expect(await imported.signal("t", "go", "again", { idempotencyKey: "k" })).toEqual({ duplicate: true });
+  expect(await imported.signal("t", "go", "new", { idempotencyKey: "other" })).toEqual({ duplicate: false });
+  expect(await readSignals(target, "t")).toMatchObject([{ payload: "new" }]);
+});
+
 test("an import keeps the signals that reached the target first", async () => {
   const { source, target, imported } = await setUp();
   await imported.signal("t", "go", "second");
