@@ -88,7 +88,8 @@ export async function deliverAnswer(
 }
 
 export function withoutInterruptId(message: string, interruptId: string): string {
-  return message.replaceAll(`resume.${interruptId}: `, "").replaceAll(`interrupt ${interruptId}`, "the run");
+  const reason = message.replace(/^resume: /, "");
+  return reason.replaceAll(`resume.${interruptId}: `, "").replaceAll(`interrupt ${interruptId}`, "the run");
 }
 
 async function isOpen(threadId: string, interruptId: string): Promise<boolean> {

@@ -1,6 +1,7 @@
 /** Turns a child's result or questions into log entries, so that the parent never has to read the child's thread. */
 
 import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
+import { readRejectionReason } from "../../run/classify-run-end.ts";
 import { isHaltingError } from "../../run/errors/halting-refusals.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
@@ -116,7 +117,7 @@ export async function buildQuestionEntries(
   if (open.length === known.length && open.every(({ id }) => findKnown(id))) return [];
   const error = child.lastAnswerKey ? paused.state.outcome?.error : undefined;
   const ownRejection = (id: string) =>
-    error?.details?.field === `resume.${id}` ? error.message.replace(`resume.${id}: `, "") : undefined;
+    error?.details?.field === `resume.${id}` ? readRejectionReason(error) : undefined;
   const residency = await readStricterRule(host, log, child);
   const write = (value: unknown) =>
     log.writePayload(stringifyTagged(value, "interrupt"), residency ? 0 : maxInlineQuestionChars);

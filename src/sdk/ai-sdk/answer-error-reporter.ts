@@ -1,4 +1,5 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { readRejectionReason } from "../../run/classify-run-end.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { readProperty } from "../../util/read-property.ts";
@@ -53,7 +54,8 @@ export class AnswerErrorReporter {
 /** An error's message may reveal internals. The exception is a schema's reason for rejecting what the user has sent. */
 function summarizeFailure(thrown: unknown): string {
   const { code, details, message } = AgentmaticError.from(thrown);
-  const prefix = `${details.field}: `;
-  const isRejectedReply = code === "InvalidArgument" && prefix.startsWith("resume.") && message.startsWith(prefix);
-  return isRejectedReply ? `Your reply was rejected: ${message.slice(prefix.length)}` : "The answer failed";
+  const reason = readRejectionReason({ message, details });
+  const isRejectedReply =
+    code === "InvalidArgument" && String(details.field).startsWith("resume.") && reason !== message;
+  return isRejectedReply ? `Your reply was rejected: ${reason}` : "The answer failed";
 }

@@ -56,6 +56,11 @@ export function runIdReused(runId: string): AgentmaticError {
   );
 }
 
+export function nothingToResume(threadId: string): AgentmaticError {
+  const message = `Thread ${threadId} has no checkpoint to resume from. Check the thread's ID, or start it with an input first.`;
+  return new AgentmaticError("FailedPrecondition", message);
+}
+
 export function revisionConflict(runId: string, revision: number): AgentmaticError {
   const message = `Run ${runId} was modified concurrently and is now at revision ${revision}. Reload it and retry.`;
   return new AgentmaticError("Conflict", message);

@@ -11,6 +11,8 @@ import { isThenable, type StandardIssue } from "../../graph/standard-schema.ts";
 export class InvalidResumeValue extends Error {
   /** The ID of the first interrupt with an invalid value. */
   readonly id: string;
+  /** What is wrong with that value. */
+  readonly issue: string;
   /** The IDs of all interrupts whose values were rejected concurrently. */
   ids: Set<string>;
 
@@ -19,6 +21,7 @@ export class InvalidResumeValue extends Error {
     // Agents detect this error by name, possibly from another copy of the package.
     this.name = "RefusedAnswer";
     this.id = id;
+    this.issue = issue;
     this.ids = new Set([id]);
   }
 

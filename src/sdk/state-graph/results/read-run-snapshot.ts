@@ -3,6 +3,7 @@
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
 import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
+import { readRejectionReason } from "../../../run/classify-run-end.ts";
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
 import { isReplacedRun, replacedError } from "../../../run/run-places.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
@@ -41,8 +42,7 @@ export async function readRunSnapshot(
 
 function listInterrupts(stored: StoredCheckpoint, rejection: ErrorValue | undefined): RunInterrupt[] {
   return pendingInterrupts(stored).map((interrupt) => {
-    const field = `resume.${interrupt.id}`;
-    if (rejection?.details?.field !== field) return interrupt;
-    return { ...interrupt, rejection: rejection.message.replace(`${field}: `, "") };
+    if (rejection?.details?.field !== `resume.${interrupt.id}`) return interrupt;
+    return { ...interrupt, rejection: readRejectionReason(rejection) };
   });
 }

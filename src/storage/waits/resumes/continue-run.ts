@@ -55,6 +55,8 @@ export interface AdmissionHost extends ReopeningHost {
   readonly enforcer: ResidencyEnforcer;
   /** Set for a graph without an app, which cannot run children. */
   readonly hasOnlyCheckpointer?: boolean | undefined;
+  /** Whether a worker keeps its threads in a memory store of its own, which the host cannot read. */
+  readonly hasPrivateStores?: boolean | undefined;
   /** Calls `reopen` for a run that has ended, or throws `ThreadBusy` if the run's key rejects it. Absent without a gate. */
   reopenInKeyLine?(run: RunRecord, reopen: () => Promise<RunRecord | undefined>): Promise<RunRecord | undefined>;
 }

@@ -2,6 +2,7 @@
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import {
+  Agent,
   AgentmaticError,
   Annotation,
   Command,
@@ -10,12 +11,15 @@ import {
   type Saver,
   START,
   StateGraph,
+  tool,
   workflow,
 } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { auditRun } from "../../../../src/run/residency/audit/audit-runs.ts";
 import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
+import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { createDeployment } from "../job-apps.ts";
 
 const twice = workflow("twice", async (_: number, ctx) => [
@@ -69,6 +73,41 @@ test("a refused answer allows another", async () => {
     "taken",
   ]);
   expect(await questions()).toMatchObject([{ value: "second" }]);
+});
+
+test("an answer to an unknown thread names that thread, and stores no run", async () => {
+  const { ports, app, openStore } = await pause("twice");
+  const threadId = "mistyped";
+  const refusal = errorWith("FailedPrecondition", {}, threadId);
+  const send = [
+    () => app.graphs.twice.invoke(new Command({ resume: true }), { threadId }),
+    () => app.graphs.twice.invoke(null, { threadId }),
+    () => app.runs.resume({ graph: "twice", threadId, answer: true }),
+  ];
+  for (const call of send) await expect(ports.settle<unknown>(call())).rejects.toEqual(refusal);
+  expect(await openStore().listRuns({ threadId, limit: 10 })).toEqual([]);
+});
+
+test.each([
+  ["yes", "must be true, false or { approved, reason?, input? }"],
+  [{ approved: "yes" }, "approved: must be true or false"],
+])("the error for the approval %j says what is valid, without the interrupt's ID", async (resume, reason) => {
+  const { ports, start } = createDeployment();
+  const refund = tool({
+    name: "refund",
+    description: "Refunds",
+    input: z.object({}),
+    approval: true,
+    execute: () => "ok",
+  });
+  const model = scriptedModel([toolCall("refund", {}), "Done."]);
+  const { graphs, runs } = await start({ shop: Agent.builder("shop").llm(model).tools([refund]).build() });
+  const { approvals } = await ports.settle(graphs.shop.invoke("Refund it.", { threadId: "t", runId: "r" }));
+  const refusal = { message: `resume: ${reason}`, details: { field: `resume.${approvals![0]!.id}` } };
+  const invoked = graphs.shop.invoke(new Command({ resume }), { threadId: "t" });
+  await expect(ports.settle(invoked)).rejects.toMatchObject(refusal);
+  await expect(ports.settle(runs.resume({ threadId: "t", answer: resume }))).rejects.toMatchObject(refusal);
+  expect((await ports.settle(graphs.shop.run("r").get())).interrupts).toMatchObject([{ rejection: reason }]);
 });
 
 test("a valid Command that waits behind an invalid one is applied", async () => {

@@ -154,11 +154,11 @@ describe("resume schemas", () => {
     .addEdge(START, "ask")
     .compile({ checkpointer: new MemorySaver() });
 
-  it("rejects an invalid value with the interrupt ID and leaves the interrupt pending", async () => {
+  it("rejects an invalid value with the interrupt ID in its details, and leaves the interrupt pending", async () => {
     const { __interrupt__: pending } = await graph.invoke({}, thread);
     const field = `resume.${pending?.[0]?.id}`;
     for (const bad of [{ amount: 500 }, "much", null]) {
-      await expect(graph.invoke(resume(bad), thread)).rejects.toThrow(invalidField(field, field));
+      await expect(graph.invoke(resume(bad), thread)).rejects.toThrow(invalidField(field, "resume: "));
       expect(await graph.getState(thread)).toMatchObject({ next: ["ask"], interrupts: pending });
     }
     // The node receives the parsed value.
