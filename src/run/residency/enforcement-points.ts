@@ -12,6 +12,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { ResidencyRule } from "../run-record.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
+import { explainHiddenLocation } from "./platform-location.ts";
 import { allowsRegion, formatRegions } from "./rule.ts";
 import { Zones } from "./zones.ts";
 
@@ -49,12 +50,15 @@ function residencyViolation(
   region: string,
 ): AgentmaticError {
   const where = region === "" ? "in no known region" : `in ${region}`;
-  const setting = subject.endsWith("store")
-    ? '"agentmatic residency set-region"'
-    : "the region option or AGENTMATIC_REGION";
-  const fix = region === "" ? `. Set its region with ${setting}.` : describeZone(region);
+  const fix = region === "" ? `. ${describeRegionSetting(point, subject)}` : describeZone(region);
   const text = `residency.regions: ${subject} is ${where}, outside of ${formatRegions(regions)}${fix}`;
   return new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency", gate: point } });
+}
+
+function describeRegionSetting(point: EnforcementPoint, subject: string): string {
+  if (subject.endsWith("store")) return 'Set its region with "agentmatic residency set-region".';
+  // At a dispatch, the subject is a worker, to which this process's permissions do not apply.
+  return `Set its region with the region option or AGENTMATIC_REGION.${point === "dispatch" ? "" : explainHiddenLocation()}`;
 }
 
 /** Explains both a misspelt zone, such as "europe", and a misleading region name, such as London's eu-west-2. */

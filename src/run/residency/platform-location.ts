@@ -2,7 +2,7 @@
  * Finds out where a serverless function is executing. The platform decides that, often per request, so a configured
  * region is only a claim, and what the platform reports takes precedence.
  */
-import { readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
+import { isVariableHidden, readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
 import { isRegionName, normalizeRegion } from "../../util/region-names.ts";
 import { isRegionTrusted, zonesFromEnvironment } from "./environment-settings.ts";
 import { Zones, type ZoneTable } from "./zones.ts";
@@ -56,6 +56,17 @@ const awsRegions: Readonly<Record<string, string>> = {
 /** Matches the region names of AWS, Google Cloud and Vercel: `ap-south-1`, `asia-east1` and `bom1`. */
 const platformRegionPattern = /^([a-z]+-(north|south|east|west|central)[a-z]*-?|[a-z]{3})\d$/;
 
+/** The variables by which a platform shows itself and reports its location. */
+const platformVariables: readonly string[] = [
+  "VERCEL",
+  "VERCEL_REGION",
+  "AWS_LAMBDA_FUNCTION_NAME",
+  "AWS_REGION",
+  "DENO_DEPLOY",
+  "DENO_DEPLOYMENT_ID",
+  "DENO_REGION",
+];
+
 /** Returns undefined on an ordinary server. Pass the incoming request, if there is one. */
 export function detectServerlessPlatform(request?: Request): ServerlessPlatform | undefined {
   return readPlatformReport(request)?.platform;
@@ -69,8 +80,8 @@ export function detectServerlessPlatform(request?: Request): ServerlessPlatform 
  */
 export function verifyRegion(declared: DeclaredLocation, request?: Request, zones: Zones = new Zones()): string {
   const report = readPlatformReport(request);
-  if (!report) return declared.region ?? "";
-  if (report.locations.length === 0)
+  if (!report && listHiddenVariables(report).length === 0) return declared.region ?? "";
+  if (!report || report.locations.length === 0)
     return (declared.trustRegion ?? isRegionTrusted()) === true ? (declared.region ?? "") : "";
   const regions = new Set(report.locations.map((location) => toRegion(location, zones)));
   if (regions.size === 1) return [...regions][0]!;
@@ -84,8 +95,10 @@ export function verifyRegion(declared: DeclaredLocation, request?: Request, zone
  */
 export function correctDeclaredRegion(declared: string, custom?: ZoneTable, isVerified = false): string {
   const report = readPlatformReport();
-  if (!report || declared === "") return declared;
+  const isHidden = listHiddenVariables(report).length > 0;
+  if ((!report && !isHidden) || declared === "") return declared;
   const isTrusted = isVerified || isRegionTrusted();
+  if (!report || isHidden) return isTrusted ? declared : "";
   const [location] = report.locations;
   // Vercel and Lambda always report a deployed function's region, so this is a build or a developer's machine.
   if (!location) return isTrusted || report.platform === "Vercel" || report.platform === "AWS Lambda" ? declared : "";
@@ -95,6 +108,18 @@ export function correctDeclaredRegion(declared: string, custom?: ZoneTable, isVe
   // A name of the operator's own, such as `frankfurt`, cannot be compared unless it is in a zone.
   const isOwnName = !platformRegionPattern.test(normalizeRegion(declared));
   return (zone ? zone === zones.zoneOf(toRegion(location, zones)) : isTrusted || isOwnName) ? declared : location;
+}
+
+/** Returns the sentences to add to an error about this process's unknown region, or "" if Deno's permissions are not a cause. */
+export function explainHiddenLocation(): string {
+  const hidden = listHiddenVariables(readPlatformReport());
+  if (hidden.length === 0 || isRegionTrusted()) return "";
+  return ` Deno hides the variables by which a serverless platform reports its region, so a declared region is not accepted. Add ${hidden.join(",")} to --allow-env. On an ordinary server, you can set AGENTMATIC_TRUST_REGION=true instead.`;
+}
+
+/** Returns the hidden variables that could contradict a declared region. None can if a platform has reported its location. */
+function listHiddenVariables(report: PlatformReport | undefined): string[] {
+  return report?.locations.length ? [] : platformVariables.filter(isVariableHidden);
 }
 
 function readPlatformReport(request?: Request): PlatformReport | undefined {

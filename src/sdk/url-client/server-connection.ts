@@ -12,6 +12,7 @@ import {
 import {
   type DeclaredLocation,
   detectServerlessPlatform,
+  explainHiddenLocation,
   verifyRegion,
 } from "../../run/residency/platform-location.ts";
 import { expandRule, type Residency } from "../../run/residency/rule.ts";
@@ -136,9 +137,13 @@ export class ServerConnection {
   /** The server sees only that the location is unknown, and not that a declared region was ignored. */
   #withLocationAdvice(error: AgentmaticError, options: CallOptions = {}): AgentmaticError {
     const platform = detectServerlessPlatform(options.request ?? this.#options.request);
-    if (error.code !== "ResidencyViolation" || !platform || this.#verifyRegion(options)) return error;
-    const advice = `This process seems to run on ${platform}, which reports no usable location. On a machine of your own, as after "vercel env pull", set AGENTMATIC_REGION and AGENTMATIC_TRUST_REGION=true.`;
-    return new AgentmaticError(error.code, `${error.message} ${advice}`, { details: error.details });
+    if (error.code !== "ResidencyViolation" || this.#verifyRegion(options)) return error;
+    const hidden = explainHiddenLocation();
+    if (!platform && !hidden) return error;
+    const advice =
+      hidden ||
+      ` This process seems to run on ${platform}, which reports no usable location. On a machine of your own, as after "vercel env pull", set AGENTMATIC_REGION and AGENTMATIC_TRUST_REGION=true.`;
+    return new AgentmaticError(error.code, `${error.message}${advice}`, { details: error.details });
   }
 
   /** A predicate cannot be sent, so it is applied to the regions that this process knows. */

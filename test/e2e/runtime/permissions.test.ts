@@ -122,10 +122,35 @@ describe("a residency rule in the environment", () => {
     const cwd = createProject({ "main.ts": programs[program] });
     const permissions = ["--no-prompt", "--allow-net=127.0.0.1", "-RW", ...flags.split(" ")];
     const args = ["run", ...permissions, `--config=${join(root, "deno.json")}`, "main.ts", undeclared.url];
-    const env = { AGENTMATIC_RESIDENCY: "eu", AGENTMATIC_REGION: "eu-west-1" };
+    const env = { AGENTMATIC_RESIDENCY: "eu", AGENTMATIC_REGION: "eu-west-1", AGENTMATIC_TRUST_REGION: "true" };
     const { code, output } = await run(deno.command([]).cmd, args, { cwd, env, timeoutMs: 60_000 });
     expect(output).toContain(expected);
     expect(code).toBe(expected === settings ? 1 : 0);
     expect(undeclared.requests).toEqual([]);
   });
 });
+
+test.each<[string, string, Record<string, string>, string]>([
+  ["on Lambda in the US", "", { AWS_REGION: "us-east-1" }, "Deno hides"],
+  ["on Lambda in the US", ",AWS_LAMBDA_FUNCTION_NAME", { AWS_REGION: "us-east-1" }, "Deno hides"],
+  ["on Lambda in the EU", ",AWS_LAMBDA_FUNCTION_NAME,AWS_REGION", { AWS_REGION: "eu-central-1" }, "executed"],
+])(
+  "an app %s that may read the settings%s executes only what its region allows",
+  async (_, more, location, expected) => {
+    const cwd = createProject({
+      "main.ts": `import { workflow } from ${JSON.stringify(join(root, "src/mod.ts"))};
+      import { createApp } from ${JSON.stringify(join(root, "adapters/app/mod.ts"))};
+      const free = workflow("free", () => "executed");
+      const bound = workflow({ name: "bound", residency: "eu" }, () => "executed");
+      await using app = createApp({ graphs: { free, bound }, store: "sqlite:./runs.db?region=eu-west-1" });
+      await app.start();
+      for (const [name, graph] of Object.entries(app.graphs))
+        console.log(name + ":", await graph.invoke(0, { threadId: name }).catch((error) => error.message));`,
+    });
+    const flags = ["--no-prompt", "-RW", `--allow-env=${settings}${more}`, `--config=${join(root, "deno.json")}`];
+    const env = { AGENTMATIC_REGION: "eu-west-1", AWS_LAMBDA_FUNCTION_NAME: "shop", ...location };
+    const { output } = await run(deno.command([]).cmd, ["run", ...flags, "main.ts"], { cwd, env, timeoutMs: 60_000 });
+    expect(output).toContain("free: executed");
+    expect(/^bound: .*/m.exec(output)?.[0]).toContain(expected);
+  },
+);

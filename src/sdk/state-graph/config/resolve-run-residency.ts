@@ -6,6 +6,7 @@ import { jsonSchemaOf } from "../../../engine/graph/standard-schema.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import { describeLocation } from "../../../run/errors/error-location.ts";
 import { ambientRun, hasAmbientRuns } from "../../../run/residency/ambient-run.ts";
+import { explainHiddenLocation } from "../../../run/residency/platform-location.ts";
 import { allowsRegion, expandRule, intersectAllRules, narrowRule } from "../../../run/residency/rule.ts";
 import { Zones, type ZoneTable } from "../../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../../run/run-record.ts";
@@ -87,7 +88,7 @@ export function resolveLocalResidency(
   const where = region === "" ? "in no known region" : `in ${region}`;
   throw new AgentmaticError(
     "ResidencyViolation",
-    `residency.regions: this process is ${where}, which the run's residency rule does not allow; run it in an allowed region and set the region option or AGENTMATIC_REGION; on Cloudflare or Deno Deploy, use edgeWorker`,
+    `residency.regions: this process is ${where}, which the run's residency rule does not allow; run it in an allowed region and set the region option or AGENTMATIC_REGION; on Cloudflare or Deno Deploy, use edgeWorker.${region === "" ? explainHiddenLocation() : ""}`,
   );
 }
 
