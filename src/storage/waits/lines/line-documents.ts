@@ -68,6 +68,8 @@ export interface LineEntry extends Pick<Place, "limit" | "position" | "ancestors
   readonly key: DocumentKey;
   /** The run's ID. */
   readonly id: string;
+  /** Set on the placeholder of a run that is being retried. Until this time, neither it nor any entry behind it gets the key. */
+  readonly blocksUntilMs?: number;
 }
 
 /** A scheduled request to inspect a line's holders (by default all of them), or to resume, replace or lend a permit to a waiting run. */

@@ -174,8 +174,9 @@ export class Line {
     const mayGrant =
       !(onlyFrees && this.#wasEmpty) &&
       (freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries));
+    const isBlocking = ({ blocksUntilMs = 0 }: LineEntry) => blocksUntilMs > this.#host.ports.clock.wallMs();
     while (mayGrant && granted.length < batchSize) {
-      const entry = await picker.pick(hasRoom);
+      const entry = await picker.pick((next) => !isBlocking(next) && hasRoom(next));
       if (!entry) break;
       take(entry);
       granted.push(entry);

@@ -3,7 +3,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { applyRepairs, createApp, previewRepairs } from "../../../../adapters/app/mod.ts";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
@@ -20,6 +20,8 @@ import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
+import { interceptSaver } from "../../../support/intercept-saver.ts";
+import { createReplica } from "../../../support/replica.ts";
 import { until } from "../../../support/wait.ts";
 import { createDeployment } from "../job-apps.ts";
 
@@ -198,6 +200,61 @@ describe.each(["memory", "sqlite", "encrypted sqlite"])("the runs of a key on %s
     await app.runs.wait("old");
     await execute(app.runs, "publish", "next");
     expect(site.written).toEqual(["new", "old", "next"]);
+  });
+});
+
+describe("a process that dies while it retries a key's run", () => {
+  /** Fails the runs "a" and "b". Another process then retries "a", and dies before or after the write that reopens it. */
+  async function crashInRetry(diesAt: "before" | "after", isBusy = false) {
+    const { ports, start, openStore } = createDeployment();
+    const bank = createService();
+    const pay = workflow({ name: "pay", key: () => "account" }, async (id: string, ctx) => {
+      if (id === "holder") await ctx.waitForSignal("go");
+      await bank.write(id, ctx);
+    });
+    // Timers that are not marked as virtual keep the periodic recovery on.
+    const app = await start({ pay }, { ports: { ...ports, timers: { after: ports.timers.after.bind(ports.timers) } } });
+    await ports.settle(execute(app.runs, "pay", "a"));
+    await ports.advance(1_000);
+    await ports.settle(execute(app.runs, "pay", "b"));
+    await ports.advance(1_000);
+    bank.isDown = false;
+    const holder = isBusy ? await ports.settle(app.graphs.pay.submit("holder")) : undefined;
+    const died = Promise.withResolvers<() => unknown>();
+    const testEnd = Promise.withResolvers<void>();
+    let isDead = false;
+    const store = interceptSaver(openStore(), (method, _args, call) => {
+      if (method === "replaceRun" && !isDead) died.resolve(call);
+      isDead ||= method === "replaceRun";
+      return isDead ? testEnd.promise.then(call) : call();
+    });
+    const dying = createReplica({ graphs: { pay }, store, ports, logger: { log() {} } });
+    await ports.settle(dying.start());
+    const retrying = dying.runs.retry("a");
+    onTestFinished(async () => {
+      testEnd.resolve();
+      await ports.settle(Promise.allSettled([retrying]).then(() => dying.close({ drainMs: 0 })));
+    });
+    const reopen = await ports.settle(died.promise);
+    // The key becomes free while the run is still failed.
+    if (holder) await ports.settle(holder.signal("go").then(() => holder.result()));
+    await ports.advance(100);
+    if (diesAt === "after") await reopen();
+    return { ports, runs: app.runs, written: bank.written };
+  }
+
+  it.each([false, true])("keeps that run's place (the key was busy: %s)", async (isBusy) => {
+    const { ports, runs, written } = await crashInRetry("after", isBusy);
+    const plan = await ports.settle(previewRepairs(runs, { action: "retry", where: {} }));
+    expect(await ports.settle(applyRepairs(runs, plan))).toEqual([{ runId: "b", result: "applied" }]);
+    await ports.settle(Promise.all([runs.wait("a"), runs.wait("b")]));
+    expect(written.filter((id) => id !== "holder")).toEqual(["a", "b"]);
+  });
+
+  it("frees the key if it has not reopened the run", async () => {
+    const { ports, runs, written } = await crashInRetry("before");
+    await ports.settle(runs.retry("b").then(() => runs.wait("b")));
+    expect([(await runs.get("a")).status, written]).toEqual(["failed", ["b"]]);
   });
 });
 

@@ -8,7 +8,14 @@ import type { RunRecord } from "../../../../run/run-record.ts";
 import { putIfAbsent } from "../../../../run/store/document-scans-and-updates.ts";
 import { isInLine } from "../../../../run/store/in-line.ts";
 import type { WorkflowKey } from "../../../../run/workflow-key.ts";
-import { encodeEntry, entryOf, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
+import {
+  deleteLineDocument,
+  encodeEntry,
+  encodeReminder,
+  entryOf,
+  type LineEntry,
+  reminderDelayMs,
+} from "../../../../storage/waits/lines/line-documents.ts";
 import type { Lines } from "./lines.ts";
 import { sharesKeyThread } from "./shared-key-thread.ts";
 
@@ -26,11 +33,12 @@ export async function reopenInKeyLine<Reopened extends RunRecord | undefined>(
   run: RunRecord,
   reopen: () => Promise<Reopened>,
 ): Promise<Reopened> {
-  const enter = async () => {
-    const reopened = await reopen();
-    if (reopened) await enterKeyLine(lines, reopened);
-    return reopened;
-  };
+  const enter = () =>
+    withPlaceholder(lines, run, async () => {
+      const reopened = await reopen();
+      if (reopened) await enterKeyLine(lines, reopened);
+      return reopened;
+    });
   return await (rejectsBusyKey(run, workflowKeys) ? withReservedKey(lines, run, enter) : enter());
 }
 
@@ -65,6 +73,37 @@ async function withReservedKey<T>(lines: Lines, run: RunRecord, reopen: () => Pr
     const releasing = open.advance(place.line, { released: arrival.id });
     const isReleased = (await releasing.catch(() => undefined)) !== undefined;
     open.leave(place.line, arrival, !isReleased);
+  }
+}
+
+/**
+ * Keeps the run's place in its key's line while `enter` reopens the run and stores its entry. A crash between those two writes would
+ * otherwise let a later run go first. The placeholder blocks the line, because any process would drop an ordinary entry of a run that is
+ * still failed. After a crash it lapses into such an entry, which gets the key if the run has been reopened.
+ */
+async function withPlaceholder<T>(lines: Lines, run: RunRecord, enter: () => Promise<T>): Promise<T> {
+  const { saver, ports, open, sweeper } = lines;
+  const place = keyPlaceOf(run);
+  if (!place || sharesKeyThread(run)) return await enter();
+  const nowMs = ports.clock.wallMs();
+  const blocksUntilMs = nowMs + reminderDelayMs;
+  const entry = entryOf(run.spec, place, { woken: { attempt: run.state.attempt + 1, atMs: nowMs } });
+  // The key sorts just after the run's next entry, so that a crashed request's placeholder does not hold up the repeated request.
+  const placeholder: LineEntry = { ...entry, key: `${entry.key}-${ports.ids.next()}`, blocksUntilMs };
+  const reminder = encodeReminder({ line: place.line }, blocksUntilMs, ports.ids);
+  const remove = async () => {
+    await deleteLineDocument(saver, placeholder.key);
+    await open.advance(place.line, { looksAtEntries: true });
+    await deleteLineDocument(saver, reminder.key);
+  };
+  await putIfAbsent(saver, reminder);
+  sweeper.expect(blocksUntilMs);
+  try {
+    await putIfAbsent(saver, encodeEntry(placeholder));
+    return await enter();
+  } finally {
+    // After a failure, the reminder does the rest.
+    await remove().catch(() => undefined);
   }
 }
 
