@@ -21,8 +21,6 @@ interface Job {
   readonly earlier: readonly Job[];
   /** What the operators were told. */
   readonly results: RepairResult[];
-  /** The earlier jobs that someone else was still repairing when an operator asked for this one. */
-  readonly mayOvertake: Set<Job>;
   /** The requests for its repair that have no response. */
   openRequests: number;
   effects: number;
@@ -93,7 +91,7 @@ export class RepairSimulation {
   async #submit(kind: Kind, key: string): Promise<void> {
     const id = `job-${this.#sim.id()}`;
     const earlier = [...this.jobs.values()].filter((other) => key && other.kind === kind && other.key === key);
-    this.jobs.set(id, { id, kind, key, earlier, results: [], mayOvertake: new Set(), openRequests: 0, effects: 0 });
+    this.jobs.set(id, { id, kind, key, earlier, results: [], openRequests: 0, effects: 0 });
     await this.#cluster.call((api) => api.submit({ graph: kind, runId: id, input: id, maxAttempts: 100 }));
     // An interrupting run would cancel the one before it, which has to fail instead.
     if (kind === "index" && this.#isDown) await this.#untilEnded((job) => job.id === id);
@@ -127,9 +125,6 @@ export class RepairSimulation {
   async #observe(job: Job, plan: RepairPlan, request: () => Promise<RepairResult>): Promise<RepairResult> {
     // A slow request must not let a later one of its key go first.
     if (this.#sim.chance(0.3)) await this.#sim.sleep(this.#sim.between(0, 400));
-    const isPlanned = ({ id }: Job) => plan.runs.some(({ runId, skipped }) => runId === id && !skipped);
-    for (const other of job.earlier)
-      if (!isPlanned(other) && other.results.length === 0 && other.openRequests > 0) job.mayOvertake.add(other);
     job.openRequests++;
     const result = await request().catch((thrown: unknown) => {
       if (AgentmaticError.is(thrown, "ResourceExhausted")) job.openRequests--;
@@ -150,7 +145,7 @@ export class RepairSimulation {
     const later = [...this.jobs.values()].filter((other) => other.earlier.includes(job));
     if (job.kind === "index" && later.length > 0) this.#report(job, `wrote although ${later[0]!.id} has replaced it`);
     for (const other of job.kind === "ledger" ? later : [])
-      if (other.effects > 0 && !other.mayOvertake.has(job)) this.#report(job, `was overtaken by ${other.id}`);
+      if (other.effects > 0) this.#report(job, `was overtaken by ${other.id}`);
     await sleep(ports.timers, 200, signal);
   }
 
