@@ -5,7 +5,6 @@ import { GraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { encodeResult } from "../../records/calls/encode-result.ts";
 import { decodeFailure, encodeFailure } from "../../records/calls/failure-tracker.ts";
 import type { Call } from "../../replay/call.ts";
-import { findReplay } from "../../replay/replay.ts";
 import { isControlFlowException } from "../../scope/control-flow-exceptions.ts";
 import { decodeCall } from "../../scope/step-calls.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
@@ -16,7 +15,7 @@ export async function followLingering(
   attempt: TaskAttempt,
 ): Promise<{ readonly result: unknown } | undefined> {
   const { waits, cancellation } = attempt.options.scope;
-  call.lingering = { attempt, isElsewhere: true, canLeave: () => true, leave: () => attempt.abandon() };
+  call.lingering = { attempt, isElsewhere: true, leave: () => attempt.abandon() };
   const outcome = await waits!.lingering.follow(attempt).catch((thrown: unknown) => cancellation.root.stop(thrown));
   call.lingering = undefined;
   if (attempt.isOver) throw new GraphInterrupt([]);
@@ -31,7 +30,7 @@ export async function awaitOrLinger(call: Call, attempt: TaskAttempt, executing:
   const leave = async () => {
     hasLeft = true;
     // The signal is created on first use, and would be born aborted after the attempt has ended.
-    const { signal, callCount } = attempt;
+    const { signal } = attempt;
     attempt.root.timeout?.followAfterEnd?.();
     const { name } = call.request;
     const ending = executing
@@ -41,13 +40,10 @@ export async function awaitOrLinger(call: Call, attempt: TaskAttempt, executing:
         return isCutOff ? undefined : { failure: encodeFailure({ name, thrown }) };
       })
       // A function whose own calls were refused may have returned a fallback.
-      .then((outcome) =>
-        signal.aborted || attempt.callCount > callCount || attempt.hasLostCall ? undefined : outcome,
-      );
-    const leavingTasks = findReplay(attempt)?.leaveTasks();
-    await Promise.all([leavingTasks, attempt.abandon(), attempt.options.scope.waits!.lingering.add(attempt, ending)]);
+      .then((outcome) => (signal.aborted || attempt.callCount > 0 || attempt.hasLostCall ? undefined : outcome));
+    await Promise.all([attempt.abandon(), attempt.options.scope.waits!.lingering.add(attempt, ending)]);
   };
-  call.lingering = { attempt, isElsewhere: false, canLeave: () => findReplay(attempt)?.canLinger ?? true, leave };
+  call.lingering = { attempt, isElsewhere: false, leave };
   try {
     const result = await executing;
     if (!hasLeft) return result;

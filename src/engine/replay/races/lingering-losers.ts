@@ -2,15 +2,15 @@
  * Pauses a function that nothing but the losers of its races keeps running. They linger: each goes on in this process, outside the run's
  * attempt, and a replay takes over its outcome instead of starting it again. See `LingeringTasks`.
  */
-import { type Call, isLoser } from "../call.ts";
+import { type Call, hasLostInFunction } from "../call.ts";
 import { isPause } from "../ending/dropped-calls.ts";
 import { markLingered } from "../identity/lingered-calls.ts";
 import type { KernelState } from "../kernel-state.ts";
 
 /** A lingering task loses its log, stream and usage, so one that is merely slow gets this long to end within the attempt. */
 const graceMs = 10_000;
-/** The grace if a pause only frees the run's slot, or if a loser has made calls, and so may have to run again after the pause. */
-const longGraceMs = 300_000;
+/** The grace if the function's waits can end in memory, so that a pause only frees the run's slot. */
+const idleGraceMs = 300_000;
 
 /** The part of `FunctionEnding` that this class needs. */
 interface Ending {
@@ -41,7 +41,11 @@ export class LingeringLosers {
     if (delayMs === undefined) return;
     const onDue = () => {
       this.#timer = undefined;
-      if (canLeaveTasks(this.#kernel) && this.#findDelayMs() === delayMs) this.#leaveLosers();
+      // A task may be waiting for its retry or its rate limit. One with calls of its own needs this attempt to store them.
+      const areReady = [...this.#kernel.open.running].every(
+        ({ lingering }) => lingering && !lingering.attempt.callCount,
+      );
+      if (areReady && this.#findDelayMs() === delayMs) this.#leaveLosers();
       else this.update();
     };
     const { timers } = this.#kernel.attempt.options.scope.ports;
@@ -59,40 +63,28 @@ export class LingeringLosers {
     const needsPause = isClosed || this.#needsPause();
     // Other code may wait for an async function unseen, and a lingering task's outcome wakes no run.
     if (!needsPause && losers.some(({ promise }) => !promise.hasLostRace)) return undefined;
-    const hasCalls = losers.some(({ lingering }) => lingering?.attempt.callCount);
-    // A loser's next call has to wait for the next wake-up, which is too high a price for a slot.
-    if (!needsPause && hasCalls) return undefined;
     if (needsPause && losers.every(({ lingering }) => lingering?.isElsewhere)) return 0;
     // A closing worker waits for its attempts, but not for lingering tasks.
     if (attempt.options.scope.drainLeftMs?.() !== undefined) return undefined;
-    return needsPause && !hasCalls ? graceMs : longGraceMs;
+    return needsPause ? graceMs : idleGraceMs;
   }
 
   #leaveLosers(): void {
     const kernel = this.#kernel;
+    const { log, open, attempt } = kernel;
     if (!this.#ending.isClosed) this.#ending.pause();
-    kernel.storeBeforeEnd(leaveTasks(kernel));
+    for (const call of [...open.running]) {
+      open.running.delete(call);
+      const leaving = call.lingering!.leave();
+      leaving.catch((thrown: unknown) => attempt.options.scope.cancellation.root.stop(thrown));
+      kernel.storeBeforeEnd(leaving);
+      kernel.storeBeforeEnd(markLingered(log, call.slot));
+    }
     kernel.scheduleTurn();
   }
 }
 
-/** Whether all running calls of a function can linger. A task cannot while it waits for its retry or its rate limit. */
-export function canLeaveTasks({ open }: KernelState): boolean {
-  return [...open.running].every(({ lingering }) => lingering?.canLeave());
-}
-
-/** Lets those calls linger. Resolves once the run may pause, and never rejects. */
-export function leaveTasks({ log, open, attempt }: KernelState): Promise<unknown> {
-  const writes = [...open.running].flatMap((call) => {
-    open.running.delete(call);
-    const leaving = call.lingering!.leave();
-    leaving.catch((thrown: unknown) => attempt.options.scope.cancellation.root.stop(thrown));
-    return [leaving, markLingered(log, call.slot)];
-  });
-  return Promise.allSettled(writes);
-}
-
+/** A `catch` callback keeps a task from lingering, because the callback would get the pause although the task may succeed. */
 function isUnneededLoser(call: Call): boolean {
-  if (call.promise.hasLostRaceExceptForCatch) return true;
-  return isLoser(call) && !call.races!.some(({ race }) => race.isLoserAwaited);
+  return call.promise.hasLostRace || (hasLostInFunction(call) && !call.races!.some(({ race }) => race.isLoserAwaited));
 }

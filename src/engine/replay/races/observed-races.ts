@@ -9,7 +9,7 @@ import type { Race, RaceObserver } from "../../../run/globals/body/patch-race.ts
 import { joinTick } from "../../scope/ticks.ts";
 import type { Call, EnclosingRace, RaceBranch } from "../call.ts";
 import type { FunctionEnding } from "../ending/function-ending.ts";
-import { ObservedPromise, onceResultAwaited } from "../identity/observed-promise.ts";
+import { ObservedPromise, onceAwaited } from "../identity/observed-promise.ts";
 import { SynchronousPass } from "../identity/synchronous-pass.ts";
 import type { KernelState } from "../kernel-state.ts";
 import { RaceWinners } from "./race-winners.ts";
@@ -111,8 +111,7 @@ export class ObservedRaces implements RaceObserver {
       // No member waits for a call that no code has awaited yet. It is other work, and so is the code that awaits it later.
       for (const call of enclosing.state === "won" ? hidden : [])
         if (!call.isAwaited) call.races = call.races!.filter((each) => each.race !== enclosing);
-      for (const loser of enclosing.pending)
-        onceResultAwaited(members[loser]!, () => (enclosing.isLoserAwaited = true));
+      for (const loser of enclosing.pending) onceAwaited(members[loser]!, () => (enclosing.isLoserAwaited = true));
       for (const markDecided of markers) markDecided(members[index]!);
       // A retry forgets a call's failure, and must then be free to get another winner.
       if (isPlain || !hasFailed) record?.onDecided(index, isPlain);

@@ -355,51 +355,18 @@ describe("a loser that hangs", () => {
     expect(warningsOf(site)).toEqual([expect.stringMatching(/task "ask".*replay-return-delayed/)]);
   });
 
-  const nestedLosers: [string, Program][] = [
-    ["in a task of its own", hang],
-    ["two tasks deep", (ctx) => ctx.task("part", () => inTwoSteps(ctx))],
-    ["after a task of its own", (ctx) => ctx.task("load", () => 1).then(() => new Promise(() => {}))],
-  ];
-
-  test.each(nestedLosers)("blocks neither a question nor an inner wait if it hangs %s", async (_, run) => {
-    const site = await startFlow(async (ctx, { effects }) => {
-      await Promise.race([ctx.task("all", () => effects.push("all") && run(ctx)), timer(ctx)]);
-      return [ctx.interrupt("price?"), await ctx.task("t", () => ctx.waitForSignal("ok"))];
+  test.each<[string, Program, string]>([
+    ["return", () => "list price", "succeeded"],
+    ["failure", () => Promise.reject(new Error("no price")), "failed"],
+  ])("does not block a %s if it has a catch callback", async (_, next, status) => {
+    const site = await startFlow(async (ctx) => {
+      const asking = hang(ctx);
+      asking.catch(() => undefined);
+      await Promise.race([asking, timer(ctx)]);
+      return await next(ctx);
     });
-    await site.ports.advance(300_000);
-    await answer(site, "40");
-    await site.signal("r", "ok", "ada");
-    expect([await resultOf(site), site.effects, await mailOf(site)]).toEqual([["40", "ada"], ["all"], []]);
-  });
-
-  describe.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
-    ["a task", hang],
-    ["an async function", inTwoSteps],
-  ])("and is %s with catch callbacks", (_, ask) => {
-    async function start(next: (ctx: NodeRunContext, caught: Promise<unknown>) => unknown): Promise<Site> {
-      const site = await startFlow(async (ctx) => {
-        const asking = ask(ctx);
-        asking.catch(() => undefined);
-        await Promise.race([asking, timer(ctx)]);
-        return await next(ctx, asking.catch(String));
-      });
-      await site.ports.advance(61_000);
-      return site;
-    }
-    const waitInTask = (ctx: NodeRunContext) => ctx.task("t", () => ctx.waitForSignal("price"));
-
-    test.each<[string, Program, string]>([
-      ["the return", () => "list price", "succeeded"],
-      ["a question", (ctx) => ctx.interrupt("price?"), "interrupted"],
-      ["an inner wait", waitInTask, "interrupted"],
-    ])("does not block %s", async (_, next, status) => {
-      expect((await (await start(next)).get("r")).status).toBe(status);
-    });
-
-    test("does not linger while the workflow awaits such a callback", async () => {
-      const site = await start((ctx, caught) => Promise.race([caught, waitInTask(ctx)]));
-      expect((await site.get("r")).status).toBe("running");
-    });
+    await site.ports.advance(61_000);
+    expect((await site.get("r")).status).toBe(status);
   });
 
   test("gets a minute to end before the return if it has a catch callback", async () => {
@@ -412,7 +379,7 @@ describe("a loser that hangs", () => {
     expect(thread.effects).toEqual(["mail"]);
   });
 
-  test("is named in the run's log if it has calls of its own, and so delays a question", async () => {
+  test("is named in the run's log if it has calls of its own, and so keeps a question back", async () => {
     const site = await startFlow(
       async (ctx) => (await Promise.race([ctx.task("all", () => hang(ctx)), timer(ctx)])) ?? ctx.interrupt("price?"),
     );
@@ -492,72 +459,41 @@ describe("a loser that outlives a pause", () => {
   });
 });
 
-describe.each([0, 400_000])("a loser with tasks of its own, whose pause ends after %i ms", (delayMs) => {
-  type Work = (ctx: NodeRunContext, act: (effect: string, ms: number) => Promise<string>) => Promise<unknown>;
+describe("a slow loser that is awaited after a question", () => {
+  type Act = (effect: string, ms: number) => Promise<string>;
+  const pay = (ctx: NodeRunContext, act: Act) => ctx.task("pay", act, "pay", 310_000);
 
-  test.each<[string, Work, unknown, string[]]>([
+  test.each<[string, (ctx: NodeRunContext, act: Act) => Promise<unknown>, string[]]>([
     [
-      "repeats none of them, and stores no fallback for the pause",
-      async (ctx, act) => [
-        await ctx.task("load", act, "load", 1),
-        await ctx.task("ask", act, "ask", 600_000).catch(() => "fallback"),
-        await ctx.task("parse", act, "parse", 1),
-      ],
-      ["load", "ask", "parse"],
-      ["load", "ask", "parse"],
+      "repeats no effect beside a task of its own",
+      (ctx, act) => ctx.task("all", () => Promise.all([act("upload", 330_000), pay(ctx, act)])),
+      ["upload", "pay"],
     ],
     [
-      "takes their results one after the other",
-      (ctx, act) => Promise.all([ctx.task("a", act, "a", 400_000), ctx.task("b", act, "b", 900_000)]),
-      ["a", "b"],
-      ["a", "b"],
+      "runs no catch block around a task of its own that succeeds",
+      (ctx, act) => ctx.task("all", () => pay(ctx, act).catch(() => act("refund", 1))),
+      ["pay"],
     ],
     [
-      "runs once if they have ended",
-      (ctx, act) => ctx.task("load", act, "load", 1).then(() => act("send", 600_000)),
-      "send",
-      ["load", "send"],
+      "calls no separate catch callback if it succeeds",
+      (ctx, act) => {
+        const paying = pay(ctx, act);
+        paying.catch(() => act("refund", 1));
+        return paying;
+      },
+      ["pay"],
     ],
-    [
-      "runs once if it ends without them",
-      (ctx, act) =>
-        Promise.race([ctx.task("ask", act, "ask", dayMs), resolveAfter(ctx, 10, 0)]).then(() => act("send", 600_000)),
-      "send",
-      ["ask", "send"],
-    ],
-  ])("%s", async (_, work, result, expectedEffects) => {
+  ])("%s", async (_, work, expectedEffects) => {
     const site = await startFlow(async (ctx, { effects }) => {
-      const act = (effect: string, ms: number) => resolveAfter(ctx, ms, effects.push(effect)).then(() => effect);
-      const working = ctx.task("all", () => work(ctx, act));
+      const working = work(ctx, (effect, ms) => resolveAfter(ctx, ms, effects.push(effect)).then(() => effect));
       await Promise.race([working, resolveAfter(ctx, 300, undefined)]);
       return ctx.interrupt("wait?") && (await working);
     });
-    await site.ports.advance(300_000 + delayMs);
+    await site.ports.advance(331_000);
     await answer(site, "yes");
-    expect([await resultOf(site), site.effects]).toEqual([result, expectedEffects]);
+    await resultOf(site);
+    expect(site.effects).toEqual(expectedEffects);
   });
-});
-
-test.each([
-  ["runs", 0, ["load", "ask", "ask"]],
-  ["has ended", 400_000, ["load", "ask"]],
-])("a lingering loser continues after a deploy if its own task %s", async (_, delayMs, effects) => {
-  const site = new Site();
-  const flow = workflow("flow", async (_: unknown, ctx) => {
-    const step = (name: string, ms: number) =>
-      ctx.task(name, () => resolveAfter(ctx, ms, site.effects.push(name)).then(() => name));
-    const working = ctx.task("all", async () => [await step("load", 1), await step("ask", 600_000)]);
-    await Promise.race([working, resolveAfter(ctx, 300, undefined)]);
-    return ctx.interrupt("wait?") && (await working);
-  });
-  await site.deploy({ flow });
-  await site.submit("r");
-  await site.ports.advance(300_000 + delayMs);
-  expect(await site.findings({ flow })).toEqual([expect.stringMatching(/^continues/)]);
-  await site.ports.settle(site.app.close({ drainMs: 0 }));
-  await site.deploy({ flow });
-  await answer(site, "yes");
-  expect([await resultOf(site), site.effects]).toEqual([["load", "ask"], effects]);
 });
 
 test("a loser that is awaited after a later signal gives its result, and runs once", async () => {
