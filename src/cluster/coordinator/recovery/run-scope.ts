@@ -1,4 +1,3 @@
-import { AgentmaticError } from "../../../errors.ts";
 import { checkPreviewIsKnown, findPreview } from "../../../run/preview.ts";
 import type { RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
@@ -44,16 +43,6 @@ export class RunScope {
 
   includes(spec: RunSpec): boolean {
     return (!this.preview || spec.preview === this.preview) && !this.app?.isReserved(spec);
-  }
-
-  /**
-   * Throws `FailedPrecondition` if a preview would retry or resume another deployment's run. The preview would not wake that run, and on a
-   * copy of the store, no other process would. It cannot take the run over either, because the store may be production's own.
-   */
-  checkMayContinue({ preview, originPreview }: RunSpec): void {
-    if (!this.preview || this.preview === preview || this.preview === originPreview) return;
-    const text = `This process is the preview "${this.preview}", which cannot retry or resume a run of another deployment. Continue the run there, or submit a new one here.`;
-    throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "other-deployment" } });
   }
 
   /** A missing run counts as included, so that its leftovers are cleaned up. A preview excludes it, because its owner is unknown. */

@@ -392,7 +392,7 @@ test("a preview's run that production wakes keeps the preview's lines, as do its
   expect(await clock.settle(run.get())).toMatchObject({ status: "interrupted" });
 });
 
-test("a preview retries and answers its own runs, and refuses to continue production's", async () => {
+test("a preview answers and retries production's runs on a shared store, and production wakes them", async () => {
   const { clock, store, start } = createSite();
   const failed = new Set<string>();
   const review = workflow("review", async (fails: boolean, ctx) => {
@@ -402,31 +402,27 @@ test("a preview retries and answers its own runs, and refuses to continue produc
     });
     await ctx.sleep(5_000);
   });
-  const deploy = async (name: string) => {
-    const app = await start({ graphs: { review } });
-    const [failing, asking] = [`${name}-failing`, `${name}-asking`];
-    for (const runId of [failing, asking]) await clock.settle(app.graphs.review.submit(runId === failing, { runId }));
-    await clock.advance(1_000);
-    return app;
-  };
-  const read = (name: string) => Promise.all([`${name}-failing`, `${name}-asking`].map((id) => store.getRun(id)));
-  await (await deploy("production")).stop();
-  const copied = await read("production");
+  const production = await start({ graphs: { review } });
+  const ids = ["failing", "asking"];
+  for (const runId of ids) await clock.settle(production.graphs.review.submit(runId === "failing", { runId }));
+  await clock.advance(1_000);
 
   stubPreview({ AGENTMATIC_PREVIEW: "change" });
-  const { runs } = await deploy("own");
-  for (const request of [
-    () => runs.retry("production-failing"),
-    () => runs.resume({ threadId: "production-failing" }),
-    () => runs.resume({ threadId: "production-asking", answer: true }),
-  ])
-    await expect(clock.settle<unknown>(request())).rejects.toEqual(
-      errorWith("FailedPrecondition", { reason: "other-deployment" }),
-    );
-  await clock.settle(Promise.all([runs.retry("own-failing"), runs.resume({ threadId: "own-asking", answer: true })]));
-  await clock.advance(20_000);
-  expect((await read("own")).map((run) => run!.state.status)).toEqual(["succeeded", "succeeded"]);
-  expect(await read("production")).toEqual(copied);
+  const { runs } = await start({ graphs: { review } });
+  await clock.settle(Promise.all([runs.retry("failing"), runs.resume({ threadId: "asking", answer: true })]));
+  await clock.advance(minuteMs);
+  for (const runId of ids) expect((await store.getRun(runId))!.state.status).toBe("succeeded");
+});
+
+test("a preview's app answers a run that the same preview has stored with only a checkpointer", async () => {
+  stubPreview({ AGENTMATIC_PREVIEW: "change" });
+  const { clock, store, start } = createSite();
+  const define = (options: object = {}) =>
+    workflow({ name: "ask-in-preview", ...options }, (_: 0, ctx) => ctx.interrupt("Go?"));
+  await define({ checkpointer: store }).invoke(0, { threadId: "t" });
+  const { runs } = await start({ graphs: { ask: define() } });
+  const { runId } = await clock.settle(runs.resume({ threadId: "t", answer: "yes" }));
+  expect(await clock.settle(runs.wait(runId))).toMatchObject({ output: "yes" });
 });
 
 test("a preview does not use up production's rate limit", async () => {
