@@ -26,9 +26,9 @@ export function beginRemoteWait(wait: RemoteWait): Promise<void> | undefined {
 
 /** Returns a client whose `wait` and `join` call `beginRemoteWait`. */
 export function announceWaits<Runs extends RunsApi>(runs: Runs): Runs {
-  const describe = (runId: string, isOver: () => boolean): RemoteWait => ({
+  const describe = (runId: string, isOver: () => boolean, signal: AbortSignal | undefined): RemoteWait => ({
     runId,
-    readTenant: async () => (await runs.getPermissions?.({}))?.tenant,
+    readTenant: async () => (await runs.getPermissions?.({}, signal))?.tenant,
     isSameRun: async ({ createdAtMs }) => Math.abs((await runs.get(runId)).createdAtMs - createdAtMs) < 1,
     isOver,
   });
@@ -36,7 +36,7 @@ export function announceWaits<Runs extends RunsApi>(runs: Runs): Runs {
     async wait(runId, ...rest) {
       let isOver = false;
       try {
-        await beginRemoteWait(describe(runId, () => isOver));
+        await beginRemoteWait(describe(runId, () => isOver, rest[1]));
         return await runs.wait(runId, ...rest);
       } finally {
         isOver = true;
@@ -45,7 +45,7 @@ export function announceWaits<Runs extends RunsApi>(runs: Runs): Runs {
     async *join(runId, ...rest) {
       let isOver = false;
       try {
-        await beginRemoteWait(describe(runId, () => isOver));
+        await beginRemoteWait(describe(runId, () => isOver, rest[1]));
         yield* runs.join(runId, ...rest);
       } finally {
         isOver = true;

@@ -220,6 +220,30 @@ test.each(handleWaits)("%s with a tenant's token is refused if the caller holds 
   expect(await waitRemotely({ key: () => "k" }, how, "other", "acme")).toBe("allowed");
 });
 
+test.each(["result", "runs.wait", "runs.join"] as const)("%s obeys its signal if the server hangs", async (how) => {
+  const { ports, start } = createDeployment();
+  const abort = new AbortController();
+  const job = workflow({ name: "waits-for-hung-server", key: () => "k" }, (_: 0, ctx) =>
+    ctx.task("wait", async () => void (await Promise.allSettled([waits[how](abort.signal)]))),
+  );
+  const app = await start({ job });
+  let send: (request: Request) => Promise<Response> = app.handler({ access: "open" });
+  const fetch = (url: string | Request, init?: RequestInit) => send(new Request(url, init));
+  const url = "http://localhost";
+  const [graph, runs] = [await connectGraph("waits-for-hung-server", { url, fetch }), connectRuns(url, { fetch })];
+  const waits: Record<typeof how, (signal: AbortSignal) => Promise<unknown>> = {
+    result: (signal) => graph.run("awaited").result({ signal }),
+    "runs.wait": (signal) => runs.wait("awaited", {}, signal),
+    "runs.join": (signal) => runs.join("awaited", {}, signal)[Symbol.asyncIterator]().next(),
+  };
+  send = ({ signal }) => {
+    abort.abort();
+    return signal.aborted ? Promise.reject(signal.reason) : new Promise(() => undefined);
+  };
+  const run = await ports.settle(app.graphs.job.submit(0));
+  await expect(ports.settle(run.result(), { limitMs: 10_000 })).resolves.toBeUndefined();
+});
+
 test.each([
   ["invoke", "invoke"],
   ["invoke", "child"],
