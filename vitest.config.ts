@@ -1,8 +1,8 @@
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
-import { BudgetReporter } from "./test/support/budget-reporter.ts";
-import { longRun } from "./test/support/long-run.ts";
-import { needsOwnProcess, needsVitestLoader, selectTestFiles } from "./test/support/tier.ts";
+import { BudgetReporter } from "./test/support/runner/budget-reporter.ts";
+import { longRun } from "./test/support/runner/long-run.ts";
+import { needsOwnProcess, needsVitestLoader, selectTestFiles } from "./test/support/runner/tier.ts";
 
 const projects = Object.groupBy(selectTestFiles(), projectOf);
 const { e2e = [], isolated = [], loader = [], shared = [] } = projects;
@@ -19,8 +19,8 @@ const budget = longRun?.minutes === undefined ? undefined : new BudgetReporter(l
 // biome-ignore lint/style/noDefaultExport: vitest reads its configuration from the default export
 export default defineConfig({
   test: {
-    globalSetup: ["test/support/global-setup.ts"],
-    setupFiles: ["test/support/setup.ts"],
+    globalSetup: ["test/support/runner/global-setup.ts"],
+    setupFiles: ["test/support/runner/setup.ts"],
     pool: "forks",
     // A server remembers which modules Node loads, and that differs between the projects.
     sharedViteServer: !canLoadSources,

@@ -16,8 +16,8 @@ import { LocalRunner } from "../src/engine/local/local-runner.ts";
 import { Annotation, START, StateGraph } from "../src/mod.ts";
 import { systemPorts } from "../src/ports.ts";
 import { encodeValue } from "../src/storage/checkpoint/codec/state-codec.ts";
+import { retainedMemory } from "../test/support/measure/retained-memory.ts";
 import { startPostgres } from "../test/support/postgres.ts";
-import { retainedMemory } from "../test/support/retained-memory.ts";
 import { countStoreCalls } from "./count-store-calls.ts";
 
 const { values: flags } = parseArgs({

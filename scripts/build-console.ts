@@ -3,8 +3,8 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node
 import { dirname, join } from "node:path";
 import { command, type Outcome, root } from "./command.ts";
 import { hashFiles } from "./hash-files.ts";
-import { withInstallLock } from "./install-lock.ts";
-import { installLocked } from "./locked.ts";
+import { withInstallLock } from "./install/install-lock.ts";
+import { installLocked } from "./install/locked.ts";
 
 const folder = join(root, "console");
 const stampFile = join(root, ".agentmatic", "built-console");

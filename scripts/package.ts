@@ -8,7 +8,7 @@ import { pathToFileURL } from "node:url";
 import { buildIfNeeded } from "./build.ts";
 import { buildConsole } from "./build-console.ts";
 import { allOf, command, type Outcome, root } from "./command.ts";
-import { npmCommand } from "./locked.ts";
+import { npmCommand } from "./install/locked.ts";
 
 // The checkers are installed in tools/package, so the types used here are declared by hand.
 interface Publint {

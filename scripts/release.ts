@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { findBinary } from "../test/support/runtimes.ts";
 import { staticChecks } from "./check.ts";
 import { command, type Outcome, root } from "./command.ts";
-import { npmCommand } from "./locked.ts";
+import { npmCommand } from "./install/locked.ts";
 import { runStages, type Stage } from "./stages.ts";
 import { install } from "./tools.ts";
 

@@ -9,8 +9,8 @@ import { serve } from "@hono/node-server";
 import { serveStatic } from "@hono/node-server/serve-static";
 import { Hono } from "hono";
 import { command, type Outcome, root } from "./command.ts";
-import { withInstallLock } from "./install-lock.ts";
-import { installLocked } from "./locked.ts";
+import { withInstallLock } from "./install/install-lock.ts";
+import { installLocked } from "./install/locked.ts";
 
 const folder = join(root, "site");
 

@@ -1,7 +1,7 @@
 // Writes test/slow-files.txt from the times that `npm test` and `npm run test:integration` last measured. It runs no test.
 import { writeFileSync } from "node:fs";
-import { readFileTimes } from "../test/support/file-times.ts";
-import { isSmokeTest, readSlowList, selectTestFiles, slowListFile } from "../test/support/tier.ts";
+import { readFileTimes } from "../test/support/runner/file-times.ts";
+import { isSmokeTest, readSlowList, selectTestFiles, slowListFile } from "../test/support/runner/tier.ts";
 
 /** The total time of the quick tier's files. Three workers share it on two cores, which leaves time for the build within 90 s. */
 const quickBudgetMs = 140_000;

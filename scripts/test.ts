@@ -4,8 +4,8 @@
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative, sep } from "node:path";
-import { planLongRun } from "../test/support/long-run.ts";
-import type { Selection } from "../test/support/tier.ts";
+import { planLongRun } from "../test/support/runner/long-run.ts";
+import type { Selection } from "../test/support/runner/tier.ts";
 import { buildIfNeeded } from "./build.ts";
 import { buildConsole } from "./build-console.ts";
 import { command, root } from "./command.ts";
@@ -80,7 +80,7 @@ async function runTests(): Promise<Counts> {
     const reporters = [...(hasBudget ? [] : ["--reporter=default", "--reporter=json"]), `--outputFile.json=${file}`];
     // Files share the cost of their imports, so the times of a few files are not comparable with those of a whole tier.
     if (!isFiltered && (mode === "quick" || mode === "integration"))
-      reporters.push("--reporter=./test/support/file-times.ts");
+      reporters.push("--reporter=./test/support/runner/file-times.ts");
     const env = { AGENTMATIC_TEST_INSTALL_LOG: installLog };
     const runVitest = () => command("vitest", ["run", ...reporters, ...vitestArgs], { show: true, env });
     let { ok } = await runVitest();

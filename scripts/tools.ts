@@ -5,21 +5,21 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync }
 import { basename, join } from "node:path";
 import { findNetworkTools, networkDebs } from "../test/e2e/cluster/support/virtual-network.ts";
 import { browserDebs, findBrowser } from "../test/support/browser.ts";
-import { findGateway, gatewayDebs } from "../test/support/ceph-binaries.ts";
-import { dnsDebs, findDns } from "../test/support/dns-server.ts";
-import { etcdDebs, findEtcd } from "../test/support/etcd.ts";
-import { findGo, goDebs } from "../test/support/etcd-raft.ts";
-import { findPgBouncer } from "../test/support/pgbouncer.ts";
-import { findBinaries } from "../test/support/postgres-binaries.ts";
+import { etcdDebs, findEtcd } from "../test/support/etcd/etcd.ts";
+import { findGo, goDebs } from "../test/support/etcd/etcd-raft.ts";
+import { dnsDebs, findDns } from "../test/support/network/dns-server.ts";
+import { findPgBouncer } from "../test/support/postgres/pgbouncer.ts";
+import { findBinaries } from "../test/support/postgres/postgres-binaries.ts";
 import { findRedis, redisDebs } from "../test/support/redis.ts";
 import { findBinary } from "../test/support/runtimes.ts";
+import { findGateway, gatewayDebs } from "../test/support/s3/ceph-binaries.ts";
 import { allOf, command, type Outcome, root } from "./command.ts";
-import { installConda } from "./conda.mjs";
-import { findProgram, unpackDebs, withDependencies } from "./debs.ts";
-import { withInstallLock } from "./install-lock.ts";
-import { installLocked, isInstalled } from "./locked.ts";
-import { findModels, installModels } from "./models.ts";
-import { findPython, installPythonPackages } from "./python.ts";
+import { installConda } from "./install/conda.mjs";
+import { findProgram, unpackDebs, withDependencies } from "./install/debs.ts";
+import { withInstallLock } from "./install/install-lock.ts";
+import { installLocked, isInstalled } from "./install/locked.ts";
+import { findModels, installModels } from "./install/models.ts";
+import { findPython, installPythonPackages } from "./install/python.ts";
 
 interface Tool {
   label: string;

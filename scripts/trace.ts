@@ -3,8 +3,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Cluster } from "../test/e2e/cluster/support/cluster.ts";
 import { traceHandoff } from "../test/e2e/cluster/support/trace-handoff.ts";
-import { drawSpans } from "../test/support/draw-spans.ts";
-import { OtlpCollector } from "../test/support/otlp-collector.ts";
+import { drawSpans } from "../test/support/telemetry/draw-spans.ts";
+import { OtlpCollector } from "../test/support/telemetry/otlp-collector.ts";
 import { root } from "./command.ts";
 
 await using collector = await OtlpCollector.start();

@@ -7,7 +7,7 @@ import { existsSync } from "node:fs";
 import { delimiter, dirname, join, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { delegateTo } from "./child.mjs";
-import { installConda } from "./conda.mjs";
+import { installConda } from "./install/conda.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 

@@ -6,7 +6,7 @@ import process from "node:process";
 import { parseArgs } from "node:util";
 import { buildIfNeeded } from "../../scripts/build.ts";
 import { root } from "../../scripts/command.ts";
-import { installLocked } from "../../scripts/locked.ts";
+import { installLocked } from "../../scripts/install/locked.ts";
 import type { System } from "./harness/deployment.ts";
 import { addRatios, addReleaseRatios, markdownTable, medianRow, type Row } from "./harness/report.ts";
 import { unpackRelease } from "./harness/unpack-release.ts";

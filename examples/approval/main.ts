@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { SqliteSaver } from "agentmatic/sqlite";
-import { byTurn, ModelServer } from "../../test/support/model-server.ts";
+import { byTurn, ModelServer } from "../../test/support/agents/model-server.ts";
 import { Journal } from "./journal.ts";
 import { report } from "./report.ts";
 import { type Setting, threadId } from "./setting.ts";

@@ -1,9 +1,9 @@
 // Two processes of Cloudflare's runtime serve the same handler. One of them is killed in the middle of a run.
 import { join } from "node:path";
 import { connectRuns } from "agentmatic/edge";
+import { RestProxy } from "../../test/support/redis/redis-rest.ts";
 import { startRedis } from "../../test/support/redis.ts";
-import { RestProxy } from "../../test/support/redis-rest.ts";
-import { bundleHandler, startWorkerd } from "../../test/support/workerd.ts";
+import { bundleHandler, startWorkerd } from "../../test/support/runtimes/workerd.ts";
 import { serveSite } from "./site.ts";
 
 const started: AsyncDisposable[] = [];

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
-import { bundleHandler } from "../../test/support/workerd.ts";
+import { bundleHandler } from "../../test/support/runtimes/workerd.ts";
 
 export interface Site extends AsyncDisposable {
   readonly url: string;

@@ -1,12 +1,12 @@
 import { Annotation, END, type NodeRunContext, START, StateGraph, type StateOf, type UpdateFor } from "agentmatic";
-import { classify, loadModel, type Model, type Verdict } from "./classifier.ts";
-import { type Draft, draftAnswer } from "./draft.ts";
 import { type TrailEntry, withExecutionLog } from "./execution-log.ts";
-import { type Entities, type LanguageFeatures, languageFeatures, namedEntities } from "./features.ts";
-import { draftWithModel, workerLlm } from "./llm.ts";
-import { type ParsedMail, parseMail } from "./parse.ts";
-import { type Routing, route } from "./route.ts";
-import { openTicket, type Ticket } from "./ticket.ts";
+import { classify, loadModel, type Model, type Verdict } from "./nodes/classifier.ts";
+import { type Draft, draftAnswer } from "./nodes/draft.ts";
+import { type Entities, type LanguageFeatures, languageFeatures, namedEntities } from "./nodes/features.ts";
+import { draftWithModel, workerLlm } from "./nodes/llm.ts";
+import { type ParsedMail, parseMail } from "./nodes/parse.ts";
+import { type Routing, route } from "./nodes/route.ts";
+import { openTicket, type Ticket } from "./nodes/ticket.ts";
 
 export const GRAPH_NAME = "mail-triage";
 export const MODEL_VARIABLE = "MAIL_TRIAGE_MODEL";

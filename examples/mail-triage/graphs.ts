@@ -1,8 +1,8 @@
 // The module that workers load with `agentmatic-worker --graphs`.
 import type { CompiledGraph } from "agentmatic";
-import { languageFeatures, namedEntities } from "./features.ts";
 import { GRAPH_NAME, mailTriage, type TriageChannels } from "./graph.ts";
-import { parseMail } from "./parse.ts";
+import { languageFeatures, namedEntities } from "./nodes/features.ts";
+import { parseMail } from "./nodes/parse.ts";
 
 // Loading the NLP model takes half a second. Warming it up before the worker reports ready keeps that delay out of the
 // runs that a replacement worker takes over.

@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { AgentmaticError } from "agentmatic";
-import { llmSettings } from "./llm.ts";
+import { llmSettings } from "./nodes/llm.ts";
 import { HELP, type Options, parseOptions } from "./options.ts";
 import { describeError, isClean, resultLine, summary, violationLine } from "./summary.ts";
 import { triageMails } from "./triage.ts";

@@ -1,5 +1,5 @@
+import type { TicketCount } from "./nodes/ticket.ts";
 import type { Report } from "./report.ts";
-import type { TicketCount } from "./ticket.ts";
 
 export interface SummaryFacts {
   readonly report: Report;

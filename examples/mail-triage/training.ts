@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers/promises";
-import { classify, type Model, Trainer } from "./classifier.ts";
 import { type Corpus, isTraining } from "./corpus.ts";
-import { type ParsedMail, parseMail } from "./parse.ts";
+import { classify, type Model, Trainer } from "./nodes/classifier.ts";
+import { type ParsedMail, parseMail } from "./nodes/parse.ts";
 
 /** Trains on the whole training set, regardless of `--mails`. Takes a few seconds. */
 export async function trainModel(corpus: Corpus): Promise<Model> {

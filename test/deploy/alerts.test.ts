@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { Cluster, type WorkerProcess } from "../e2e/cluster/support/cluster.ts";
 import { freeAddresses } from "../support/free-port.ts";
 import { root } from "../support/imports.ts";
-import { Prometheus } from "../support/prometheus.ts";
+import { Prometheus } from "../support/telemetry/prometheus.ts";
 import { until } from "../support/wait.ts";
 
 const timeoutMs = 120_000;

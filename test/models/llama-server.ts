@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { findModels } from "../../scripts/models.ts";
+import { findModels } from "../../scripts/install/models.ts";
 import { freePort } from "../support/free-port.ts";
 import { start } from "../support/process.ts";
 import { requireProgram, requireTool } from "../support/tools.ts";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import { afterAll, describe, expect, test } from "vitest";
-import { findPython } from "../../scripts/python.ts";
+import { findPython } from "../../scripts/install/python.ts";
 import { Agent, type LanguageModel, type MessageInput } from "../../src/mod.ts";
 import { requirePackages, requireTool } from "../support/tools.ts";
 

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
-import { findProgram } from "../../scripts/debs.ts";
+import { findProgram } from "../../scripts/install/debs.ts";
 import { requirePackages, requireTool } from "./tools.ts";
 
 // Playwright is not a dependency of this package, so the types that tests use are declared here.

@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import postgres from "postgres";
-import { findBinaries, type PostgresTool } from "./postgres-binaries.ts";
+import { findBinaries, type PostgresTool } from "./postgres/postgres-binaries.ts";
 import { assertToolsAllowed, requireTool } from "./tools.ts";
 
 export interface PostgresServer {
@@ -19,7 +19,7 @@ export interface PostgresServer {
  */
 export async function startPostgres(tool: PostgresTool = "postgres"): Promise<PostgresServer> {
   requireTool(tool, () => findBinaries(tool));
-  const supervisor = spawn(process.execPath, [join(import.meta.dirname, "postgres-supervisor.ts"), tool], {
+  const supervisor = spawn(process.execPath, [join(import.meta.dirname, "postgres/postgres-supervisor.ts"), tool], {
     // A separate process group lets Ctrl-C stop the tests before the server.
     detached: true,
     stdio: ["pipe", "pipe", "inherit"],
@@ -49,7 +49,7 @@ export async function startPostgres(tool: PostgresTool = "postgres"): Promise<Po
 
 /**
  * Creates an empty database and returns its URL. Uses AGENTMATIC_TEST_POSTGRES if set, and otherwise a server shared by
- * the vitest run (see global-setup.ts) or, outside vitest, by this process.
+ * the vitest run (see runner/global-setup.ts) or, outside vitest, by this process.
  */
 export function createDatabase(): Promise<string> {
   assertToolsAllowed("postgres");

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { connect as dial } from "node:net";
 import { join } from "node:path";
-import { findProgram } from "../../scripts/debs.ts";
+import { findProgram } from "../../scripts/install/debs.ts";
 import { createDataDirectory } from "./data-directory.ts";
 import { freePort } from "./free-port.ts";
 import { requireProgram, requireTool } from "./tools.ts";

@@ -3,8 +3,8 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
-import { withInstallLock } from "../../scripts/install-lock.ts";
-import { npmCommand } from "../../scripts/locked.ts";
+import { withInstallLock } from "../../scripts/install/install-lock.ts";
+import { npmCommand } from "../../scripts/install/locked.ts";
 import { root } from "./imports.ts";
 
 const commits = {

@@ -12,7 +12,7 @@ import {
   S3Client,
 } from "@aws-sdk/client-s3";
 import type { S3SaverOptions } from "../../adapters/s3/mod.ts";
-import { findGateway } from "./ceph-binaries.ts";
+import { findGateway } from "./s3/ceph-binaries.ts";
 import { requireTool } from "./tools.ts";
 
 export interface S3Server {
@@ -29,7 +29,7 @@ const maxDeletePages = 100;
 /** Starts a dedicated server, which takes about ten seconds. It stops when this process ends, even if it is killed. */
 export async function startS3(): Promise<S3Server> {
   requireTool("ceph", findGateway);
-  const supervisor = spawn(process.execPath, [join(import.meta.dirname, "ceph-supervisor.ts")], {
+  const supervisor = spawn(process.execPath, [join(import.meta.dirname, "s3/ceph-supervisor.ts")], {
     // A separate process group lets Ctrl-C stop the tests before the server.
     detached: true,
     stdio: ["pipe", "pipe", "inherit"],
@@ -73,7 +73,7 @@ export interface TestBucket {
   options(endpoint?: string): S3SaverOptions & { readonly client: S3Client };
 }
 
-/** Creates an empty bucket on `server`, which defaults to the shared one (see global-setup.ts). */
+/** Creates an empty bucket on `server`, which defaults to the shared one (see runner/global-setup.ts). */
 export async function createBucket(server?: string): Promise<TestBucket> {
   const url = new URL(server ?? process.env.AGENTMATIC_TEST_S3 ?? (await sharedUrl()));
   const bucket = `agentmatic-test-${randomBytes(6).toString("hex")}`;

@@ -1,4 +1,4 @@
-import { longRun } from "./long-run.ts";
+import { longRun } from "./runner/long-run.ts";
 
 /** True under `npm run test:long`, which runs more of each matrix and many more random cases. */
 export const isLong: boolean = process.env.AGENTMATIC_TEST_LONG === "1";

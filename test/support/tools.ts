@@ -2,10 +2,10 @@
 import { spawnSync } from "node:child_process";
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
-import { findProgram, type Program } from "../../scripts/debs.ts";
-import { isInstalled } from "../../scripts/locked.ts";
+import { findProgram, type Program } from "../../scripts/install/debs.ts";
+import { isInstalled } from "../../scripts/install/locked.ts";
 import { root } from "./imports.ts";
-import { areToolsAllowed } from "./tier.ts";
+import { areToolsAllowed } from "./runner/tier.ts";
 
 /** Installer output by tool, so that a failed installation is not repeated for every test. */
 const attempts = new Map<string, string>();

@@ -3,7 +3,7 @@ import { basename, join } from "node:path";
 import { expect, test } from "vitest";
 import { findSlowFiles } from "../../scripts/slow-tests.ts";
 import { root } from "../support/imports.ts";
-import { readSlowList, selectTestFiles, tiers } from "../support/tier.ts";
+import { readSlowList, selectTestFiles, tiers } from "../support/runner/tier.ts";
 
 test("every test file is in exactly one tier", () => {
   const exclude = (path: string) => ["node_modules", "dist"].includes(basename(path));

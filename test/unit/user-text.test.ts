@@ -17,7 +17,7 @@ import { labelsFrom, parseFlags } from "../../bin/worker-cli/flags.ts";
 import { silentLogger } from "../../src/ports.ts";
 import { parseTokens } from "../../src/run/auth/bearer-tokens.ts";
 import { parseRecord } from "../../src/storage/transfer/export/json-lines.ts";
-import { certificate } from "../support/tls.ts";
+import { certificate } from "../support/network/tls.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-text-"));
 afterAll(() => rmSync(folder, { recursive: true }));

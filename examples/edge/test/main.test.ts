@@ -2,9 +2,9 @@ import { join } from "node:path";
 import { expect, it } from "vitest";
 import { openBrowser } from "../../../test/support/browser.ts";
 import { run } from "../../../test/support/process.ts";
+import { RestProxy } from "../../../test/support/redis/redis-rest.ts";
 import { startRedis } from "../../../test/support/redis.ts";
-import { RestProxy } from "../../../test/support/redis-rest.ts";
-import { bundleHandler, startWorkerd } from "../../../test/support/workerd.ts";
+import { bundleHandler, startWorkerd } from "../../../test/support/runtimes/workerd.ts";
 import { serveSite } from "../site.ts";
 
 const folder = join(import.meta.dirname, "..");

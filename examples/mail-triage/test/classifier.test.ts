@@ -3,9 +3,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
 import { isLong } from "../../../test/support/seed.ts";
-import { classify, loadModel, saveModel, Trainer } from "../classifier.ts";
 import { isTraining, openCorpus } from "../corpus.ts";
-import { parseMail } from "../parse.ts";
+import { classify, loadModel, saveModel, Trainer } from "../nodes/classifier.ts";
+import { parseMail } from "../nodes/parse.ts";
 import { mailWith } from "./mails.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "mail-triage-"));

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { isLong } from "../../../test/support/seed.ts";
 import { openCorpus } from "../corpus.ts";
-import { languageFeatures, MAX_ANALYSED, namedEntities } from "../features.ts";
-import { parseMail } from "../parse.ts";
+import { languageFeatures, MAX_ANALYSED, namedEntities } from "../nodes/features.ts";
+import { parseMail } from "../nodes/parse.ts";
 import { mailWith } from "./mails.ts";
 
 describe("languageFeatures", () => {

@@ -3,14 +3,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { MemorySaver } from "agentmatic";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { saveModel, Trainer } from "../classifier.ts";
 import { openCorpus } from "../corpus.ts";
 import { LOG_DIR_VARIABLE } from "../execution-log.ts";
 import { GRAPH_NAME, MODEL_VARIABLE, mailTriage, TICKETS_VARIABLE } from "../graph.ts";
 import { triage } from "../graphs.ts";
-import { parseMail } from "../parse.ts";
+import { saveModel, Trainer } from "../nodes/classifier.ts";
+import { parseMail } from "../nodes/parse.ts";
+import { countTickets } from "../nodes/ticket.ts";
 import { parseExecutionLog, report } from "../report.ts";
-import { countTickets } from "../ticket.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "mail-triage-"));
 const variables = { [MODEL_VARIABLE]: "model", [TICKETS_VARIABLE]: "tickets", [LOG_DIR_VARIABLE]: "executions" };

@@ -2,7 +2,7 @@ import { createServer, type IncomingMessage, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { draftWithModel, llmSettings, workerLlm } from "../llm.ts";
+import { draftWithModel, llmSettings, workerLlm } from "../nodes/llm.ts";
 import { factsOf } from "./mails.ts";
 
 describe("llm settings", () => {

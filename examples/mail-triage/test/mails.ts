@@ -1,6 +1,6 @@
-import type { Entities, LanguageFeatures } from "../features.ts";
-import type { ParsedMail } from "../parse.ts";
-import type { RouteFacts } from "../route.ts";
+import type { Entities, LanguageFeatures } from "../nodes/features.ts";
+import type { ParsedMail } from "../nodes/parse.ts";
+import type { RouteFacts } from "../nodes/route.ts";
 
 /** Builds an email that is empty except for the given fields. */
 export function mailWith(parts: Partial<ParsedMail> = {}): ParsedMail {

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { isLong } from "../../../test/support/seed.ts";
 import { openCorpus } from "../corpus.ts";
-import { decodeEntities, htmlToText } from "../html.ts";
-import { MAX_RAW, MAX_TEXT, parseMail } from "../parse.ts";
+import { decodeEntities, htmlToText } from "../nodes/html.ts";
+import { MAX_RAW, MAX_TEXT, parseMail } from "../nodes/parse.ts";
 
 const mail = (...lines: string[]) => lines.join("\r\n");
 

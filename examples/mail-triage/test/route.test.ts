@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { draftAnswer } from "../draft.ts";
-import { route } from "../route.ts";
+import { draftAnswer } from "../nodes/draft.ts";
+import { route } from "../nodes/route.ts";
 import { factsOf } from "./mails.ts";
 
 describe("route", () => {

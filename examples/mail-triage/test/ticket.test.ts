@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, describe, expect, it } from "vitest";
-import { countTickets, openTicket } from "../ticket.ts";
+import { countTickets, openTicket } from "../nodes/ticket.ts";
 
 let folder = "";
 const fresh = () => {
@@ -32,7 +32,7 @@ describe("openTicket", () => {
 
   it("creates one ticket when three processes race for each key", async () => {
     const dir = fresh();
-    const script = `import { openTicket } from ${JSON.stringify(new URL("../ticket.ts", import.meta.url).href)};
+    const script = `import { openTicket } from ${JSON.stringify(new URL("../nodes/ticket.ts", import.meta.url).href)};
       for (let i = 0; i < 200; i++) openTicket(${JSON.stringify(dir)}, "key " + i, { unit: "hr", urgent: false, subject: String(process.pid) });`;
     const children = [1, 2, 3].map(() =>
       spawn(process.execPath, ["--input-type=module", "-e", script], { stdio: ["ignore", "ignore", "inherit"] }),

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type Container, type PodSpec, runTool } from "../../e2e/deploy/manifests.ts";
-import { startEtcd } from "../../support/etcd.ts";
+import { startEtcd } from "../../support/etcd/etcd.ts";
 import { freePort } from "../../support/free-port.ts";
 import { run, start } from "../../support/process.ts";
 import { requireProgram } from "../../support/tools.ts";

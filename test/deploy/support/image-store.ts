@@ -15,8 +15,8 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { installConda } from "../../../scripts/conda.mjs";
-import { withInstallLock } from "../../../scripts/install-lock.ts";
+import { installConda } from "../../../scripts/install/conda.mjs";
+import { withInstallLock } from "../../../scripts/install/install-lock.ts";
 import { root } from "../../support/imports.ts";
 import { findBinary } from "../../support/runtimes.ts";
 import { requireProgram, requireTool } from "../../support/tools.ts";

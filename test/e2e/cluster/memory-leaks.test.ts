@@ -13,8 +13,8 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, END, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
-import { longRun } from "../../support/long-run.ts";
-import { retainedMemory } from "../../support/retained-memory.ts";
+import { retainedMemory } from "../../support/measure/retained-memory.ts";
+import { longRun } from "../../support/runner/long-run.ts";
 import { bindGraph } from "./support/bind-graph.ts";
 
 /** The strict limit needs all the iterations, which only a complete long run has time for. */

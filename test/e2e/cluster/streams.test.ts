@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { Command, CompiledGraph, MemorySaver, type StreamMode } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import { decodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
-import { retainedMemory } from "../../support/retained-memory.ts";
+import { retainedMemory } from "../../support/measure/retained-memory.ts";
 import { until } from "../../support/wait.ts";
 import { counter, everything } from "./stream-graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";

@@ -2,8 +2,8 @@
 /** Collects a cluster's spans and metrics with a real Prometheus server and an OTLP collector. */
 import { expect, test } from "vitest";
 import { metricDefinitions } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
-import { type CollectedSpan, OtlpCollector } from "../../support/otlp-collector.ts";
-import { lintMetrics, Prometheus } from "../../support/prometheus.ts";
+import { type CollectedSpan, OtlpCollector } from "../../support/telemetry/otlp-collector.ts";
+import { lintMetrics, Prometheus } from "../../support/telemetry/prometheus.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster } from "./support/cluster.ts";
 import { traceHandoff } from "./support/trace-handoff.ts";

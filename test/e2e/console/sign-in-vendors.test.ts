@@ -10,7 +10,7 @@ import { buildConsole } from "../../../scripts/build-console.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { openBrowser } from "../../support/browser.ts";
-import { refusingAddress } from "../../support/unreachable.ts";
+import { refusingAddress } from "../../support/network/unreachable.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
 
 const roles = ["agentmatic:read"];

@@ -2,8 +2,8 @@ import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { root } from "../../support/imports.ts";
-import { planLongRun } from "../../support/long-run.ts";
 import { run } from "../../support/process.ts";
+import { planLongRun } from "../../support/runner/long-run.ts";
 import { requireProgram } from "../../support/tools.ts";
 import { parseYaml } from "./manifests.ts";
 

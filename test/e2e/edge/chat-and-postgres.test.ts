@@ -6,9 +6,9 @@ import postgres from "postgres";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { bind } from "../../../adapters/host/network/bind.ts";
 import { RestartableServer } from "../../integration/conformance/postgres/fixture.ts";
-import { certificate } from "../../support/tls.ts";
+import { certificate } from "../../support/network/tls.ts";
+import { bundleHandler, startWorkerd } from "../../support/runtimes/workerd.ts";
 import { until } from "../../support/wait.ts";
-import { bundleHandler, startWorkerd } from "../../support/workerd.ts";
 
 const read = (path: string) => readFileSync(path, "utf8");
 let server: RestartableServer;

@@ -1,8 +1,8 @@
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { connectRuns } from "../../../adapters/edge/mod.ts";
+import { bundleHandler, startWorkerd } from "../../support/runtimes/workerd.ts";
 import { createBucket, dropBucket, sharedUrl } from "../../support/s3.ts";
-import { bundleHandler, startWorkerd } from "../../support/workerd.ts";
 
 test("a handler in workerd stores its threads in S3", async () => {
   const { origin, username, password } = new URL(process.env.AGENTMATIC_TEST_S3 ?? (await sharedUrl()));

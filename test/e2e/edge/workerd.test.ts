@@ -6,10 +6,10 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { UpstashSaver } from "../../../adapters/redis/upstash.ts";
 import { CompiledGraph } from "../../../src/mod.ts";
 import type { JoinedEvent, RunsApi } from "../../../src/run/api/runs-api.ts";
+import { RestProxy } from "../../support/redis/redis-rest.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { RestProxy } from "../../support/redis-rest.ts";
+import { bundleHandler, startWorkerd, type Workerd } from "../../support/runtimes/workerd.ts";
 import { until } from "../../support/wait.ts";
-import { bundleHandler, startWorkerd, type Workerd } from "../../support/workerd.ts";
 import { trip } from "./app.ts";
 
 /** Coordinators use this token. */

@@ -10,7 +10,7 @@ import { type OwnedRun, runFromEntry } from "../../../adapters/etcd/value-codec.
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
-import { type EtcdCluster, type EtcdServer, startEtcd } from "../../support/etcd.ts";
+import { type EtcdCluster, type EtcdServer, startEtcd } from "../../support/etcd/etcd.ts";
 import { start } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { isLong } from "../../support/seed.ts";

@@ -6,7 +6,7 @@ import { openDataDirectory } from "../../../adapters/host/raft-storage/data-dire
 import { DiskLog } from "../../../src/cluster/peer/log/disk-log.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
-import { hasSmallDisks, SmallDisk } from "../../support/small-disk.ts";
+import { hasSmallDisks, SmallDisk } from "../../support/faults/small-disk.ts";
 
 const root = mkdtempSync(join(tmpdir(), "agentmatic-folder-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));

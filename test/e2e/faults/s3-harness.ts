@@ -1,5 +1,5 @@
 import { S3Saver } from "../../../adapters/s3/mod.ts";
-import { startMinio } from "../../support/minio.ts";
+import { startMinio } from "../../support/s3/minio.ts";
 import { createBucket, type S3Server, startS3 } from "../../support/s3.ts";
 import type { FaultHarness } from "./harness.ts";
 

@@ -88,7 +88,9 @@ describe("the packed package", () => {
     // npm would silently leave out a symbolic link.
     const chartFiles = (folder: string) => readdirSync(join(folder, "deploy/helm"), { recursive: true }).sort();
     expect(chartFiles(installed)).toEqual(chartFiles(root));
-    expect(globSync("examples/*/*/*", { cwd: installed })).toEqual([]);
+    expect(globSync("examples/*/*/*", { cwd: installed }).sort()).toEqual(
+      globSync("examples/*/nodes/*", { cwd: root }).sort(),
+    );
     expect(readdirSync(join(installed, "console"))).toEqual(["dist"]);
     expect(readdirSync(join(installed, "console", "dist")).sort()).toEqual(["assets", "index.html", "licences.md"]);
     expect(readdirSync(join(installed, "dist")).sort()).toEqual(["adapters", "bin", "src"]);

@@ -9,7 +9,7 @@ import { createTarball } from "../../../bin/init/create-tarball.ts";
 import { type TemplateName, templates } from "../../../bin/init/templates.ts";
 import { toolchains } from "../../../bin/init/toolchains.ts";
 import { root } from "../../support/imports.ts";
-import { startRegistry } from "../../support/loopback-registry.ts";
+import { startRegistry } from "../../support/network/loopback-registry.ts";
 import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { runtimes } from "../../support/runtimes.ts";

@@ -6,7 +6,7 @@ import { createMembershipAdminClient } from "../../../adapters/cluster/peers/mem
 import type { Consensus } from "../../../adapters/host/options/peer-options.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import type { Runner } from "../../../src/run/runner-interface.ts";
-import { type EtcdCluster, startEtcd } from "../../support/etcd.ts";
+import { type EtcdCluster, startEtcd } from "../../support/etcd/etcd.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readyz, type StoreKind, type WorkerProcess } from "../cluster/support/cluster.ts";
 import type { TcpProxy } from "../cluster/support/tcp-proxy.ts";

@@ -13,7 +13,7 @@ import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { startRedis } from "../../support/redis.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
-import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../support/s3/s3-memory-bucket.ts";
 import { until } from "../../support/wait.ts";
 
 const moduleUrl = (path: string) => JSON.stringify(new URL(`../../../${path}`, import.meta.url));

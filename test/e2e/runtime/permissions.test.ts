@@ -2,9 +2,9 @@
 import { realpathSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { startRecordingServer } from "../../support/network/recording-server.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
-import { startRecordingServer } from "../../support/recording-server.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, type StoreKind } from "../cluster/support/cluster.ts";

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 import { bundled } from "../../support/bundle.ts";
+import { certificate } from "../../support/network/tls.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
-import { certificate } from "../../support/tls.ts";
 
 const program = bundled("bin/agentmatic-worker.ts");
 const graphs = bundled("test/fixtures/graphs.ts");

@@ -1,7 +1,7 @@
 /** Every combination of store and transport. */
 
+import { RestProxy } from "../../support/redis/redis-rest.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { RestProxy } from "../../support/redis-rest.ts";
 import { Cluster, type StoreKind } from "../cluster/support/cluster.ts";
 
 export interface StoreVariant {

@@ -4,9 +4,9 @@ import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
-import { OtlpCollector } from "../../support/otlp-collector.ts";
+import { refusingAddress, unresolvableHost } from "../../support/network/unreachable.ts";
 import { run } from "../../support/process.ts";
-import { refusingAddress, unresolvableHost } from "../../support/unreachable.ts";
+import { OtlpCollector } from "../../support/telemetry/otlp-collector.ts";
 import { Cluster } from "../cluster/support/cluster.ts";
 
 const recorder = pathToFileURL(join(import.meta.dirname, "connection-recorder.mjs")).href;

@@ -11,10 +11,10 @@ import postgres from "postgres";
 import { expect, test } from "vitest";
 import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
+import { refusingAddress } from "../../support/network/unreachable.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { waitForWorker } from "../../support/readiness.ts";
-import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
 

@@ -8,11 +8,11 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, test } from "vitest";
 import { bundled } from "../../support/bundle.ts";
 import { freePort } from "../../support/free-port.ts";
+import { certificate } from "../../support/network/tls.ts";
+import { refusingAddress } from "../../support/network/unreachable.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { certificate } from "../../support/tls.ts";
-import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
 

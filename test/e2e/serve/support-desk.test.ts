@@ -13,10 +13,10 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, tool } from "../../../src/mod.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
+import { createResearchTeam } from "../../support/agents/research-team.ts";
 import { openBrowser, type Page } from "../../support/browser.ts";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
-import { createResearchTeam } from "../../support/research-team.ts";
 import { requirePackages } from "../../support/tools.ts";
 
 const timeout = 60_000;

@@ -8,10 +8,10 @@ import { systemPorts } from "../../../src/ports.ts";
 import { durable, durableCall } from "../../../src/sdk/ai-sdk/mod.ts";
 import { limited } from "../../../src/storage/savers.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
-import { agentKinds, createAgentGraph } from "../../support/agent-kinds.ts";
+import { agentKinds, createAgentGraph } from "../../support/agents/agent-kinds.ts";
+import { ModelServer, type Script } from "../../support/agents/model-server.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
-import { ModelServer, type Script } from "../../support/model-server.ts";
 import type { Wire } from "../langgraph-api/test-cluster.ts";
 import { call, mockModel, say, toChunks } from "./durable/mock-model.ts";
 

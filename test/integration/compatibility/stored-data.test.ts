@@ -10,11 +10,11 @@ import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-
 import { copyStore } from "../../../src/storage/store-copy/copy-store.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import type * as dataApi from "../../support/data-api.ts";
+import { migrateWithStop } from "../../support/faults/stop-after.ts";
 import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
-import { migrateWithStop } from "../../support/stop-after.ts";
 import { formatSample, importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import { expectSameHistories } from "./expect-same-histories.ts";
 import {

@@ -7,7 +7,7 @@ import { FailoverClient } from "../../../adapters/etcd/failover-client.ts";
 import { type EtcdOptions, openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { type EtcdServer, startEtcd } from "../../support/etcd.ts";
+import { type EtcdServer, startEtcd } from "../../support/etcd/etcd.ts";
 
 const process = { coordinatorId: "coordinator", workerId: "worker" };
 const testTimeoutMs = 60_000;

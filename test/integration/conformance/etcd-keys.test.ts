@@ -1,7 +1,7 @@
 // Checks what other users of a shared etcd can see.
 import { expect, test } from "vitest";
 import { openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
-import { type EtcdServer, startEtcd } from "../../support/etcd.ts";
+import { type EtcdServer, startEtcd } from "../../support/etcd/etcd.ts";
 
 const testTimeoutMs = 60_000;
 

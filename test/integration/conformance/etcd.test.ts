@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, test } from "vitest";
 import { openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
-import { type EtcdCluster, startEtcd } from "../../support/etcd.ts";
+import { type EtcdCluster, startEtcd } from "../../support/etcd/etcd.ts";
 import { until } from "../../support/wait.ts";
 import { type OwnershipGroup, ownershipCases, type PeerName } from "./ownership-cases.ts";
 

@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
 import type { OpenOptions } from "../../../src/testing/conformance/conformance-case.ts";
-import { findGateway } from "../../support/ceph-binaries.ts";
+import { findGateway } from "../../support/s3/ceph-binaries.ts";
 import { createBucket, type TestBucket } from "../../support/s3.ts";
 import { requireTool } from "../../support/tools.ts";
 import type { Harness, HarnessContext } from "./harness.ts";

@@ -9,7 +9,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import type { Saver } from "../../../src/mod.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../support/s3/s3-memory-bucket.ts";
 
 const stores: Record<string, () => Promise<(options: { region?: string }) => Saver & AsyncDisposable>> = {
   async sqlite() {

@@ -7,7 +7,7 @@ import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
-import { startPgBouncer } from "../../support/pgbouncer.ts";
+import { startPgBouncer } from "../../support/postgres/pgbouncer.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { replayable } from "../../support/seed.ts";
 

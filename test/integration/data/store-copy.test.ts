@@ -37,7 +37,7 @@ import { collect } from "../../support/collect.ts";
 import { openDataApi } from "../../support/data-api.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
-import { startPgBouncer } from "../../support/pgbouncer.ts";
+import { startPgBouncer } from "../../support/postgres/pgbouncer.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";

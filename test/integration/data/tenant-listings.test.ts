@@ -7,7 +7,7 @@ import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
-import { connectAs, tenantServerOptions } from "../../support/tenant-clients.ts";
+import { connectAs, tenantServerOptions } from "../../support/runs/tenant-clients.ts";
 import { until } from "../../support/wait.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as redis } from "../conformance/redis.ts";

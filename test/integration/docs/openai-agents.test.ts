@@ -2,8 +2,8 @@
 import { readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
+import { ModelServer, type Reply } from "../../support/agents/model-server.ts";
 import { root } from "../../support/imports.ts";
-import { ModelServer, type Reply } from "../../support/model-server.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { requirePackages } from "../../support/tools.ts";

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished } from "vitest";
-import { createResearchTeam } from "../../support/research-team.ts";
+import { createResearchTeam } from "../../support/agents/research-team.ts";
 import { until } from "../../support/wait.ts";
 import { answersIn, graphName, openStreamController, threadId } from "../scenarios/stock-clients.ts";
 import { startCluster, userInput, type Wire } from "./test-cluster.ts";

@@ -3,7 +3,7 @@ import { Auth } from "@langchain/langgraph-sdk/auth";
 import { expect, it, onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { Annotation as NativeAnnotation, StateGraph as NativeGraph } from "../../../src/mod.ts";
-import { createResearchTeam } from "../../support/research-team.ts";
+import { createResearchTeam } from "../../support/agents/research-team.ts";
 import { until } from "../../support/wait.ts";
 import { answersIn } from "../scenarios/stock-clients.ts";
 import { startCluster, userInput, type Wire } from "./test-cluster.ts";

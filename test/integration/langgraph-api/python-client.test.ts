@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { expect, it } from "vitest";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
-import { findPython } from "../../../scripts/python.ts";
+import { findPython } from "../../../scripts/install/python.ts";
 import { run } from "../../support/process.ts";
 import { requireTool } from "../../support/tools.ts";
 import { startCluster } from "./test-cluster.ts";

@@ -10,7 +10,7 @@ import { encodeThreadRecord, temporaryKey } from "../../../src/run/store/thread-
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { runMigrationSteps } from "../../../src/upgrade/run-migration-steps.ts";
 import { seedRun } from "../../support/data-api.ts";
-import { refusingAddress } from "../../support/unreachable.ts";
+import { refusingAddress } from "../../support/network/unreachable.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as sqlite } from "../conformance/sqlite.ts";

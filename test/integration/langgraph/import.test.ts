@@ -15,7 +15,7 @@ import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { bundled } from "../../support/bundle.ts";
 import { createDataDirectory } from "../../support/data-directory.ts";
-import { startPgBouncer } from "../../support/pgbouncer.ts";
+import { startPgBouncer } from "../../support/postgres/pgbouncer.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run } from "../../support/process.ts";
 import { isLong, sampled } from "../../support/seed.ts";

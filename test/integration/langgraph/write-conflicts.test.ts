@@ -8,7 +8,7 @@ import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { mentioning } from "../../support/error-matchers.ts";
-import { queueManyRuns } from "../../support/queue-many-runs.ts";
+import { queueManyRuns } from "../../support/runs/queue-many-runs.ts";
 import { until } from "../../support/wait.ts";
 import { chainGraph, Gate, type Graph, State, twoInterruptsGraph, withDelayedClaim } from "./sample-graphs.ts";
 

@@ -1,7 +1,7 @@
 /** Real loggers, tracers and error reporters halt no run, and the libraries that replace globals work beside a workflow's body. */
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { type LoopbackService, startLoopbackService } from "../../support/loopback-service.ts";
+import { type LoopbackService, startLoopbackService } from "../../support/network/loopback-service.ts";
 import { start } from "../../support/process.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { until } from "../../support/wait.ts";

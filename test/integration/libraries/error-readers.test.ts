@@ -29,9 +29,9 @@ import { decodeValue } from "../../../src/storage/checkpoint/codec/state-codec.t
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { freeAddresses } from "../../support/free-port.ts";
+import { startRecordingServer } from "../../support/network/recording-server.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { run as runCommand } from "../../support/process.ts";
-import { startRecordingServer } from "../../support/recording-server.ts";
 import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 import { type Clients, openClients, type Untyped } from "./real-clients.ts";

@@ -21,7 +21,7 @@ import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.
 import { errorWith } from "../../support/error-matchers.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { createReplica } from "../../support/replica.ts";
-import { untilPause } from "../../support/until-pause.ts";
+import { untilPause } from "../../support/runs/until-pause.ts";
 import { type Clients, openClients, type Reply, secret, type Untyped } from "./real-clients.ts";
 
 let clients: Clients;

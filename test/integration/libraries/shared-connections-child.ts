@@ -8,7 +8,7 @@ import process from "node:process";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { AgentmaticError, configureOutbound, MemorySaver, workflow } from "../../../src/mod.ts";
-import { certificate } from "../../support/tls.ts";
+import { certificate } from "../../support/network/tls.ts";
 import type { Untyped } from "./real-clients.ts";
 
 const [packages, connectionString] = process.argv.slice(2) as [string, string];

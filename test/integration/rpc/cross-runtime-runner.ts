@@ -9,7 +9,7 @@ import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
-import { certificate } from "../../support/tls.ts";
+import { certificate } from "../../support/network/tls.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";
 

@@ -12,8 +12,8 @@ import { entrypoint, MemorySaver } from "../../../src/mod.ts";
 import { tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
+import { certificate } from "../../support/network/tls.ts";
 import { run } from "../../support/process.ts";
-import { certificate } from "../../support/tls.ts";
 
 const token = "operator-0123456789abcdef";
 

@@ -14,7 +14,7 @@ import { valueToJson } from "../../../src/storage/checkpoint/codec/to-lossy-json
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import type { Saver, StoreIdentity } from "../../../src/storage/checkpoint/saver.ts";
 import * as graphs from "../../fixtures/graphs.ts";
-import { refusingAddress } from "../../support/unreachable.ts";
+import { refusingAddress } from "../../support/network/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { collectFrames } from "./worker-protocol-cases.ts";
 

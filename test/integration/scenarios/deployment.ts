@@ -13,7 +13,7 @@ import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { readThreadRuns } from "../../../src/storage/waits/thread-runs/read-current-run.ts";
-import { type RecordingServer, startRecordingServer } from "../../support/recording-server.ts";
+import { type RecordingServer, startRecordingServer } from "../../support/network/recording-server.ts";
 import type { Wire } from "../langgraph-api/test-cluster.ts";
 import { startEdgeWorker, type UpstashSettings } from "./edge-platform.ts";
 import { type Endpoint, startProxy, startWorker } from "./loopback.ts";

@@ -1,9 +1,9 @@
 /** Real workerd and an Upstash store for one scenario. They close when the test ends. */
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
+import { RestProxy } from "../../support/redis/redis-rest.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { RestProxy } from "../../support/redis-rest.ts";
-import { bundleHandler, startWorkerd } from "../../support/workerd.ts";
+import { bundleHandler, startWorkerd } from "../../support/runtimes/workerd.ts";
 import { type Endpoint, startProxy } from "./loopback.ts";
 
 export interface UpstashSettings {

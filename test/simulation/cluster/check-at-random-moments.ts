@@ -1,8 +1,8 @@
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
 import { generator } from "../../support/seed.ts";
+import { checkUnchangedCode } from "../../support/simulation/check-unchanged-code.ts";
 import { type SimCluster, SimProcess } from "./simulated-cluster.ts";
 
 interface CheckOptions {

@@ -12,7 +12,7 @@ import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
-import { interceptSaver } from "../../support/intercept-saver.ts";
+import { interceptSaver } from "../../support/faults/intercept-saver.ts";
 import { SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
 
 export const coordinatorNames = ["c0", "c1"] as const;

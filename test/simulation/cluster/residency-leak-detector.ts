@@ -8,7 +8,7 @@ import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
 import type { Spans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import type { Dialer, ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
-import { interceptSaver } from "../../support/intercept-saver.ts";
+import { interceptSaver } from "../../support/faults/intercept-saver.ts";
 
 export const taintMarker = "TAINT-OF-EU";
 const maxDepth = 12;

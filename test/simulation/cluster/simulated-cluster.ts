@@ -12,8 +12,8 @@ import type { Dialer, Dispatch, NewRun, ToWorker, WorkerEndpoint } from "../../.
 import { CallPerRunLink } from "../../../src/server/rpc/worker/call-per-run-link.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
-import { EventHeap, type TimedEvent } from "../../support/event-heap.ts";
-import { interceptSaver } from "../../support/intercept-saver.ts";
+import { interceptSaver } from "../../support/faults/intercept-saver.ts";
+import { EventHeap, type TimedEvent } from "../../support/simulation/event-heap.ts";
 
 interface Timer extends TimedEvent {
   readonly owner: string;

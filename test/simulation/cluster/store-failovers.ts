@@ -4,7 +4,7 @@ import { MemoryMailbox } from "../../../src/storage/checkpoint/memory/memory-mai
 import type { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { interceptSaver } from "../../support/intercept-saver.ts";
+import { interceptSaver } from "../../support/faults/intercept-saver.ts";
 import type { SimCluster } from "./simulated-cluster.ts";
 
 const maxLagMs = 1_000;

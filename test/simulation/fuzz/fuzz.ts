@@ -1,7 +1,7 @@
 /** Feeds generated inputs to a decoder and reports crashes, hangs and memory leaks. */
 import { Worker } from "node:worker_threads";
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
-import { retainedMemory } from "../../support/retained-memory.ts";
+import { retainedMemory } from "../../support/measure/retained-memory.ts";
 import { mutate } from "./mutate.ts";
 
 export interface Target<Input = unknown> {

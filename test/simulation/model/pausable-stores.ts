@@ -8,9 +8,9 @@ import { RedisSaver } from "../../../adapters/redis/mod.ts";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { createDatabase } from "../../support/postgres.ts";
+import { RestProxy } from "../../support/redis/redis-rest.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { RestProxy } from "../../support/redis-rest.ts";
-import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../support/s3/s3-memory-bucket.ts";
 
 /** Lets a client's requests through, except for a chosen one. */
 export class Gate {

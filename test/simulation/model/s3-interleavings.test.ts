@@ -5,7 +5,7 @@
 import fc from "fast-check";
 import { test } from "vitest";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
-import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../support/s3/s3-memory-bucket.ts";
 import { givenPath, replayable, scaled } from "../../support/seed.ts";
 import { operations } from "./generate-operations.ts";
 import { ModelChecker } from "./model-checker.ts";

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { maxTailEntries } from "../../../adapters/s3/history/paged-log.ts";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
 import { admitAndClaim, admitRun, commitStep, endState } from "../../../src/testing/conformance/fixtures.ts";
-import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../support/s3/s3-memory-bucket.ts";
 import { Gate } from "./pausable-stores.ts";
 
 /** The number of requests that an admission makes before it writes the head. */

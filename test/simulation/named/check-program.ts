@@ -14,7 +14,7 @@ import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memor
 import type { CrashPoint } from "../../../src/testing/crash/crashing-saver.ts";
 import { type Question, ScenarioRunner } from "../../../src/testing/crash/scenario-runner.ts";
 import { type VirtualPorts, virtualPorts } from "../../../src/testing/mod.ts";
-import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
+import { checkUnchangedCode } from "../../support/simulation/check-unchanged-code.ts";
 import { type Block, type GuardStep, generateProgram, type Style, type TaskStep } from "./generate-program.ts";
 import { type Calls, interpret, resultOf, type Scope } from "./interpret.ts";
 

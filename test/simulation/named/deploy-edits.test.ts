@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { type NodeRunContext, raceWaits, workflow } from "../../../src/mod.ts";
 import { replayable, scaled } from "../../support/seed.ts";
-import { hourMs, Site } from "../../support/site.ts";
+import { hourMs, Site } from "../../support/simulation/site.ts";
 
 interface Step {
   readonly type: "task" | "sleep" | "signal" | "question" | "race";

@@ -4,7 +4,7 @@ import { type NodeRunContext, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { type VirtualPorts, virtualPorts } from "../../../src/testing/mod.ts";
 import { isLong, replayable, scaled } from "../../support/seed.ts";
-import { hourMs, Site } from "../../support/site.ts";
+import { hourMs, Site } from "../../support/simulation/site.ts";
 
 const types = [
   "race",

@@ -3,8 +3,8 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { Durability, Saver } from "../../../src/mod.ts";
 import { checkCrashes, type Question, virtualPorts } from "../../../src/testing/mod.ts";
-import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
 import { generator, isLong, replayable, scaled } from "../../support/seed.ts";
+import { checkUnchangedCode } from "../../support/simulation/check-unchanged-code.ts";
 import { EffectTracker } from "./effect-tracker.ts";
 import { build, type GraphDescription, graphArb, type NodeDescription } from "./random-graphs.ts";
 

@@ -5,7 +5,7 @@ import { describe, expect, it } from "vitest";
 import { applyChange, membersOf } from "../../../src/cluster/raft/membership-change.ts";
 import { quorumValue, tallyVotes } from "../../../src/cluster/raft/quorum.ts";
 import type { ConfState } from "../../../src/cluster/raft/types.ts";
-import { findGo } from "../../support/etcd-raft.ts";
+import { findGo } from "../../support/etcd/etcd-raft.ts";
 import { requireTool } from "../../support/tools.ts";
 import { confText } from "./etcd-notation.ts";
 import { parseSteps } from "./scenario/arguments.ts";

@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { parseScript } from "./scenario/parse-script.ts";
@@ -7,7 +7,7 @@ import { ScenarioRunner, verbNames } from "./scenario/scenario-runner.ts";
 const folder = join(import.meta.dirname, "scenario");
 
 describe("Raft scenarios", () => {
-  const names = readdirSync(folder).filter((name) => name.endsWith(".txt"));
+  const names = globSync("**/*.txt", { cwd: folder }).sort();
 
   // After an intentional change, run `vitest -u` to update the expected output.
   it.each(names)("%s produces its expected output", async (name) => {

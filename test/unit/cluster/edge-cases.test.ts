@@ -5,8 +5,8 @@ import type { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
-import { ReadCounter } from "../../support/read-counter.ts";
-import { collectGarbage, retainedMemory } from "../../support/retained-memory.ts";
+import { ReadCounter } from "../../support/measure/read-counter.ts";
+import { collectGarbage, retainedMemory } from "../../support/measure/retained-memory.ts";
 import { until } from "../../support/wait.ts";
 import { collectEvents, listChannel, newRun, stepsGraph, TestCluster } from "./test-cluster.ts";
 

@@ -4,7 +4,7 @@ import { maxWaitingParents } from "../../../src/cluster/worker/waiting-parents.t
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import type { LimitPolicy } from "../../../src/engine/policy/rate-limit/limit-policy.ts";
 import { Annotation, END, START, StateGraph } from "../../../src/mod.ts";
-import { rateLimitExcess } from "../../support/rate-limit-excess.ts";
+import { rateLimitExcess } from "../../support/measure/rate-limit-excess.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 test("workers reuse a shared rate limit across runs, reaching the full rate with few store writes", async () => {

@@ -4,9 +4,9 @@ import { ClusterConfig, serveRuns } from "../../../../adapters/cluster/mod.ts";
 import { MemorySaver } from "../../../../src/mod.ts";
 import { silentLogger } from "../../../../src/ports.ts";
 import { bundled } from "../../../support/bundle.ts";
+import { certificate } from "../../../support/network/tls.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { run } from "../../../support/process.ts";
-import { certificate } from "../../../support/tls.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
 
 const trusting = { AGENTMATIC_TLS_CA: certificate.authority };
 

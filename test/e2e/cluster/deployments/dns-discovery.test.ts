@@ -2,8 +2,8 @@
 import { describe, expect, test } from "vitest";
 import { ClusterConfig, type Coordinator } from "../../../../adapters/cluster/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { DnsServer } from "../../../support/dns-server.ts";
 import { freePort } from "../../../support/free-port.ts";
+import { DnsServer } from "../../../support/network/dns-server.ts";
 import { isLong } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 import { Cluster } from "../support/cluster.ts";

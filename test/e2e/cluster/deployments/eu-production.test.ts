@@ -5,13 +5,13 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePort } from "../../../support/free-port.ts";
 import { root } from "../../../support/imports.ts";
+import { startRecordingServer } from "../../../support/network/recording-server.ts";
+import { certificate } from "../../../support/network/tls.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { run, start } from "../../../support/process.ts";
 import { createProject } from "../../../support/project.ts";
 import { waitForWorker } from "../../../support/readiness.ts";
-import { startRecordingServer } from "../../../support/recording-server.ts";
 import { findBinary } from "../../../support/runtimes.ts";
-import { certificate } from "../../../support/tls.ts";
 import { requireTool } from "../../../support/tools.ts";
 import { until } from "../../../support/wait.ts";
 

@@ -6,7 +6,7 @@ import { entrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { sendSignal } from "../../../../src/storage/waits/messages/send-signal.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { until } from "../../../support/wait.ts";
 
 const graphs = [entrypoint("greet", () => "hello")];

@@ -8,13 +8,13 @@ import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { Schedules } from "../../../../src/scheduler/schedules/schedules.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
 import { sharedRedis } from "../../../support/redis.ts";
+import { abandonWaits, untilPause } from "../../../support/runs/until-pause.ts";
 import { runtimes } from "../../../support/runtimes.ts";
 import { sampled } from "../../../support/seed.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
-import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 import { until } from "../../../support/wait.ts";
 import { defineReminder } from "./reminder.ts";
 

@@ -2,7 +2,7 @@ import type { Address } from "../../../../adapters/host/network/address.ts";
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { bundled } from "../../../support/bundle.ts";
 import { run } from "../../../support/process.ts";
-import { snapshotFlags } from "../../../support/startup-snapshot.ts";
+import { snapshotFlags } from "../../../support/runtimes/startup-snapshot.ts";
 
 const file = bundled("bin/agentmatic.ts");
 

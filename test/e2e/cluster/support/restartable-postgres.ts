@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { freePort } from "../../../support/free-port.ts";
-import { findAccount, findBinaries, reachableBinaries } from "../../../support/postgres-binaries.ts";
+import { findAccount, findBinaries, reachableBinaries } from "../../../support/postgres/postgres-binaries.ts";
 import { requireTool } from "../../../support/tools.ts";
 
 const startTimeoutMs = 30_000;

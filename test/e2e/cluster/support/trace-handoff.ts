@@ -4,7 +4,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { serveRuns } from "../../../../adapters/cluster/mod.ts";
 import { startTelemetry } from "../../../../adapters/node/mod.ts";
-import type { CollectedSpan, OtlpCollector } from "../../../support/otlp-collector.ts";
+import type { CollectedSpan, OtlpCollector } from "../../../support/telemetry/otlp-collector.ts";
 import { until } from "../../../support/wait.ts";
 import { gated } from "../graphs.ts";
 import { type Cluster, readyz, type WorkerProcess } from "./cluster.ts";

@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { findProgram } from "../../../../scripts/debs.ts";
+import { findProgram } from "../../../../scripts/install/debs.ts";
 import { type Child, run, start } from "../../../support/process.ts";
 import { requireTool } from "../../../support/tools.ts";
 import type { ForwardingRule } from "./socket-forwarder.ts";

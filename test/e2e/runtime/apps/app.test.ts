@@ -5,12 +5,12 @@ import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { openStore } from "../../../../adapters/node/mod.ts";
 import { root } from "../../../support/imports.ts";
-import { OtlpCollector } from "../../../support/otlp-collector.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { type Child, run, type StartOptions, start } from "../../../support/process.ts";
 import { waitForWorker } from "../../../support/readiness.ts";
 import { type Runtime, runtimes } from "../../../support/runtimes.ts";
 import { sampled } from "../../../support/seed.ts";
+import { OtlpCollector } from "../../../support/telemetry/otlp-collector.ts";
 import { until } from "../../../support/wait.ts";
 
 const application = join(import.meta.dirname, "app-child.ts");

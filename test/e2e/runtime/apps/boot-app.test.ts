@@ -7,12 +7,12 @@ import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { anyone } from "../../../../src/run/run-record.ts";
 import { freePort } from "../../../support/free-port.ts";
 import { root } from "../../../support/imports.ts";
-import { OtlpCollector } from "../../../support/otlp-collector.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { run, start } from "../../../support/process.ts";
 import { createProject } from "../../../support/project.ts";
 import { type RuntimeName, runtimes } from "../../../support/runtimes.ts";
 import { sampled } from "../../../support/seed.ts";
+import { OtlpCollector } from "../../../support/telemetry/otlp-collector.ts";
 import { until } from "../../../support/wait.ts";
 
 const timeoutMs = 120_000;

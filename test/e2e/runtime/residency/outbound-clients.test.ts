@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
-import { startAnyProtocolServer } from "../../../support/any-protocol-server.ts";
+import { startAnyProtocolServer } from "../../../support/network/any-protocol-server.ts";
 import { run } from "../../../support/process.ts";
 import { runtimes } from "../../../support/runtimes.ts";
 import { sampled } from "../../../support/seed.ts";

@@ -6,7 +6,7 @@ import { get as getSecure } from "node:https";
 import { connect } from "node:net";
 import process from "node:process";
 import { Annotation, type NodeContext, outsideRun, START, StateGraph } from "../../../../src/mod.ts";
-import { startRecordingServer } from "../../../support/recording-server.ts";
+import { startRecordingServer } from "../../../support/network/recording-server.ts";
 
 const originalFetch = fetch;
 const [eu, otherEu, us, undeclared] = await Promise.all([

@@ -6,7 +6,7 @@ import { listen } from "../../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../../src/ports.ts";
 import { workerRoutes } from "../../../../src/server/rpc/worker/routes.ts";
 import { EchoEndpoint, toJson } from "../../../integration/rpc/echo-worker.ts";
-import { certificate } from "../../../support/tls.ts";
+import { certificate } from "../../../support/network/tls.ts";
 
 const { places, eu, us } = certificate;
 for (const tls of [eu, us]) {

@@ -2,10 +2,10 @@
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { CompiledGraph } from "../../../../src/mod.ts";
-import { type LoopbackService, startLoopbackService } from "../../../support/loopback-service.ts";
+import { type LoopbackService, startLoopbackService } from "../../../support/network/loopback-service.ts";
 import { run } from "../../../support/process.ts";
+import { bundleHandler, startWorkerd } from "../../../support/runtimes/workerd.ts";
 import { runtimes } from "../../../support/runtimes.ts";
-import { bundleHandler, startWorkerd } from "../../../support/workerd.ts";
 import { Cluster } from "../../cluster/support/cluster.ts";
 import { type Invoke, runBodyChecks } from "./body-checks.ts";
 import { logs, races, requests, values } from "./body-graphs.ts";

@@ -2,7 +2,7 @@
 import process from "node:process";
 import { createApp } from "../../../../adapters/app/mod.ts";
 import { raceWaits, type WorkflowContext, workflow } from "../../../../src/mod.ts";
-import { collectGarbage } from "../../../support/retained-memory.ts";
+import { collectGarbage } from "../../../support/measure/retained-memory.ts";
 import * as workflows from "./dropped-functions-graphs.ts";
 
 const dayMs = 86_400_000;

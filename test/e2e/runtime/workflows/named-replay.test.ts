@@ -3,9 +3,9 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { mentioning } from "../../../support/error-matchers.ts";
 import { run } from "../../../support/process.ts";
+import { bundleHandler, startWorkerd } from "../../../support/runtimes/workerd.ts";
 import { runtimes } from "../../../support/runtimes.ts";
 import { replayable } from "../../../support/seed.ts";
-import { bundleHandler, startWorkerd } from "../../../support/workerd.ts";
 
 const passed = { result: ["A", "B", "yes"], crashes: 12 };
 

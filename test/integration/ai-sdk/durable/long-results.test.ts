@@ -5,7 +5,7 @@ import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import { toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, inputSchema, prompt, threadId } from "./shop.ts";

@@ -19,7 +19,7 @@ import { threadState } from "../../../../src/server/runs-service/response-views.
 import { erase } from "../../../../src/storage/retention/erasure/erasure.ts";
 import { exportPersonalData } from "../../../../src/storage/retention/personal-export/personal-export.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
-import { agentKinds, createAgentGraph } from "../../../support/agent-kinds.ts";
+import { agentKinds, createAgentGraph } from "../../../support/agents/agent-kinds.ts";
 import { collect } from "../../../support/collect.ts";
 import { openDataApi } from "../../../support/data-api.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";

@@ -9,8 +9,8 @@ import { Agent, AgentmaticError, Command, MemorySaver, type Saver, workflow } fr
 import { createReactAgent } from "../../../../src/sdk/agent/react-agent.ts";
 import { durable, durableCall } from "../../../../src/sdk/ai-sdk/mod.ts";
 import * as turn from "../../../../src/sdk/ai-sdk/turn/mod.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
 import { until } from "../../../support/wait.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { chunksOf } from "../turn/deploy-turn.ts";

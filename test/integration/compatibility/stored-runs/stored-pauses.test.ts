@@ -10,9 +10,9 @@ import { migrateStore } from "../../../../src/upgrade/migrate-store.ts";
 import { runMigrationSteps } from "../../../../src/upgrade/run-migration-steps.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { migrateWithStop, stopAfter, stopped } from "../../../support/faults/stop-after.ts";
 import { migrate } from "../../../support/migrate.ts";
 import { sampled, scaled } from "../../../support/seed.ts";
-import { migrateWithStop, stopAfter, stopped } from "../../../support/stop-after.ts";
 import { until } from "../../../support/wait.ts";
 import {
   type Api,

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { createApp } from "../../../../adapters/app/mod.ts";
 import * as current from "../../../../src/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { startLoopbackService } from "../../../support/loopback-service.ts";
+import { startLoopbackService } from "../../../support/network/loopback-service.ts";
 import { createProject } from "../../../support/project.ts";
 import { checkoutRelease } from "../../../support/releases.ts";
 import { loadPublicApi } from "../checkout.ts";

@@ -7,7 +7,7 @@ import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { admitRun, bytes, requireRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { displayTitle, saverCases } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { type PgBouncer, startPgBouncer } from "../../../support/pgbouncer.ts";
+import { type PgBouncer, startPgBouncer } from "../../../support/postgres/pgbouncer.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { sampled } from "../../../support/seed.ts";
 import { contextAt } from "../postgres.ts";

@@ -7,7 +7,7 @@ import {
   endState,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { startPgBouncer } from "../../../support/pgbouncer.ts";
+import { startPgBouncer } from "../../../support/postgres/pgbouncer.ts";
 import { until } from "../../../support/wait.ts";
 import { PostgresFixture } from "./fixture.ts";
 

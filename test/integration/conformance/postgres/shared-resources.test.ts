@@ -5,8 +5,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../../adapters/cluster/mod.ts";
 import { RetryingClient } from "../../../../adapters/postgres/connection/retrying-client.ts";
 import { AgentmaticError, Annotation, type Saver, START, StateGraph } from "../../../../src/mod.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { createDatabase } from "../../../support/postgres.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
 import { connect } from "../../langgraph-api/test-cluster.ts";
 import { contextAt, harness } from "../postgres.ts";
 

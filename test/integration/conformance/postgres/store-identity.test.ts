@@ -5,7 +5,7 @@ import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { storeFormat as format } from "../../../../src/storage/checkpoint/store-format.ts";
 import { admitAndClaim, admitRun, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 const variables = ["DATABASE_URL", "PGHOST", "PGPORT", "PGUSER", "PGPASSWORD", "PGDATABASE"];

@@ -21,9 +21,9 @@ import {
 import { nowMs as dueMs, pauseRun, wakeRuns } from "../../../../src/testing/conformance/wait-fixtures.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import { freePort } from "../../../support/free-port.ts";
+import { certificate } from "../../../support/network/tls.ts";
+import { RedisCluster, sendCommand } from "../../../support/redis/redis-cluster.ts";
 import { type RedisServer, sharedRedis } from "../../../support/redis.ts";
-import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
-import { certificate } from "../../../support/tls.ts";
 import { until } from "../../../support/wait.ts";
 
 const prefix = "nodes";

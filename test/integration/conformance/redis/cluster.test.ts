@@ -3,8 +3,8 @@ import { afterAll, expect, test } from "vitest";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
+import { RedisCluster, sendCommand } from "../../../support/redis/redis-cluster.ts";
 import type { RedisServer } from "../../../support/redis.ts";
-import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
 import { findMissingDependency, redisContext } from "../redis.ts";
 import { runSuite } from "../run-suite.ts";
 

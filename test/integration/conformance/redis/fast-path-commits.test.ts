@@ -20,8 +20,8 @@ import {
   type StepOptions,
   takeOverRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { RedisCluster } from "../../../support/redis/redis-cluster.ts";
 import { startRedis } from "../../../support/redis.ts";
-import { RedisCluster } from "../../../support/redis-cluster.ts";
 import { definePlainSuperstepTests } from "../plain-superstep-tests.ts";
 import { RedisFixture } from "./fixture.ts";
 

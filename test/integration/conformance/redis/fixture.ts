@@ -2,8 +2,8 @@
 import { randomBytes } from "node:crypto";
 import { createServer, connect as dial, type Server, type Socket } from "node:net";
 import { RedisSaver, type RedisSaverOptions } from "../../../../adapters/redis/mod.ts";
+import { createRedisClient, type TestRedisClient } from "../../../support/redis/redis-client.ts";
 import { sharedRedis } from "../../../support/redis.ts";
-import { createRedisClient, type TestRedisClient } from "../../../support/redis-client.ts";
 
 /** An isolated key prefix and the savers opened on it. */
 export class RedisFixture implements AsyncDisposable {

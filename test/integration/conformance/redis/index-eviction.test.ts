@@ -13,8 +13,8 @@ import {
   endState,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { startRedis } from "../../../support/redis.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
 import { RedisFixture } from "./fixture.ts";
 
 /** `retry` simulates the client's retry after `send` got no response. */

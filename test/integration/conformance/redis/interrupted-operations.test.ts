@@ -21,7 +21,7 @@ import {
   requireRun,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { RedisFixture } from "./fixture.ts";
 
 const indexNames = ["runs", "live", "open", "threads", "touched", "inline", "relisted", "due", "hints"];

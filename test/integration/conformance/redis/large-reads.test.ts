@@ -10,8 +10,8 @@ import {
   freshId,
   taskWrites,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { sharedRedis } from "../../../support/redis.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
 
 const pieces = Array.from({ length: 24 }, (_, index) => String(index).padEnd(100_000, "x"));
 

@@ -9,7 +9,7 @@ import {
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { type Child, start } from "../../../support/process.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { type Runtime, runtimes } from "../../../support/runtimes.ts";
 import { RedisFixture } from "./fixture.ts";
 

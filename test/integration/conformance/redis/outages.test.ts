@@ -22,8 +22,8 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { startRedis } from "../../../support/redis.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
 import { RedisFixture, RedisProxy } from "./fixture.ts";
 
 /** Speeds up timeouts and backoff, so that retries run out quickly. */

@@ -3,8 +3,8 @@ import { Redis } from "@upstash/redis";
 import fc from "fast-check";
 import { afterAll, expect, test } from "vitest";
 import { jsonLists } from "../../../../adapters/redis/lua/helpers.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { sharedRedis } from "../../../support/redis.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
 import { findMissingDependency, redisContext } from "../redis.ts";
 import { runSuite } from "../run-suite.ts";
 

@@ -25,7 +25,7 @@ import {
   wakeRequest,
   wakeRuns,
 } from "../../../../src/testing/conformance/wait-fixtures.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { RedisFixture, RedisProxy } from "./fixture.ts";
 
 interface MeteredSaver extends AsyncDisposable {

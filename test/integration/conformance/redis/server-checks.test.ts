@@ -14,9 +14,9 @@ import {
   taskWrites,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { RedisCluster, sendCommand } from "../../../support/redis/redis-cluster.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { type RedisServer, startRedis } from "../../../support/redis.ts";
-import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
 import { RedisFixture, RedisProxy } from "./fixture.ts";
 
 const safeSettings = {

@@ -10,9 +10,9 @@ import {
   newSpec,
   nextCommit,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { RedisCluster, sendCommand } from "../../../support/redis/redis-cluster.ts";
+import { RestProxy } from "../../../support/redis/redis-rest.ts";
 import { startRedis } from "../../../support/redis.ts";
-import { RedisCluster, sendCommand } from "../../../support/redis-cluster.ts";
-import { RestProxy } from "../../../support/redis-rest.ts";
 
 const keys = makeKeys("agentmatic");
 const storeReplaced = { code: "Unavailable", details: { reason: "store-replaced" } };

@@ -3,8 +3,8 @@ import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { FakeS3Server, type S3Quirks } from "../../../support/s3/s3-fake-server.ts";
 import { clientOf } from "../../../support/s3.ts";
-import { FakeS3Server, type S3Quirks } from "../../../support/s3-fake-server.ts";
 
 function saverOn({ endpoint }: FakeS3Server): S3Saver {
   const url = new URL(endpoint);

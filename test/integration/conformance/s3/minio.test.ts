@@ -5,7 +5,7 @@ import { idCases } from "../../../../src/testing/conformance/cases/id-validation
 import { memberCases } from "../../../../src/testing/conformance/cases/member-heartbeats.ts";
 import { setupCases } from "../../../../src/testing/conformance/cases/store-setup.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
-import { startMinio } from "../../../support/minio.ts";
+import { startMinio } from "../../../support/s3/minio.ts";
 import { createBucket, type S3Server, type TestBucket } from "../../../support/s3.ts";
 import { isLong, sampled } from "../../../support/seed.ts";
 import { runSuite } from "../run-suite.ts";

@@ -1,7 +1,7 @@
 /** An in-memory store whose requests a test can record, delay or fail. */
 import { ListObjectsV2Command, type S3Client } from "@aws-sdk/client-s3";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
-import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../support/s3/s3-memory-bucket.ts";
 
 export interface BucketRequest {
   /** Such as `PutObject`. */

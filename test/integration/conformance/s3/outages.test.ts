@@ -20,8 +20,8 @@ import {
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { type Fault, type ProxiedRequest, S3Proxy } from "../../../support/s3/s3-proxy.ts";
 import { createBucket, type S3Server, startS3, type TestBucket } from "../../../support/s3.ts";
-import { type Fault, type ProxiedRequest, S3Proxy } from "../../../support/s3-proxy.ts";
 import { isLong } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 

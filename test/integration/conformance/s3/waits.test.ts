@@ -1,6 +1,6 @@
 // Runs the cases of `Saver.waits` on an in-memory bucket, whose timing differs from a server's.
 import { saverCases } from "../../../../src/testing/mod.ts";
-import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../support/s3/s3-memory-bucket.ts";
 import { runSuite } from "../run-suite.ts";
 import { contextOn } from "../s3.ts";
 

@@ -10,8 +10,8 @@ import type { Commit, Fence } from "../../../../src/storage/checkpoint/saver.ts"
 import { storeFormat as format } from "../../../../src/storage/checkpoint/store-format.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
-import { restoreEnvironment } from "../../../support/environment.ts";
 import { errorWith, invalidBecause, invalidField } from "../../../support/error-matchers.ts";
+import { restoreEnvironment } from "../../../support/runner/environment.ts";
 
 let folder: string;
 let path: string;

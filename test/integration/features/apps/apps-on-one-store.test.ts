@@ -156,7 +156,7 @@ test("one definition in two apps of a process makes them replicas", async () => 
 test("a stored record of a live app refuses its graph's name", async () => {
   const { clock, store, notify, start } = createSite();
   const { key, version, value } = JSON.parse(
-    readFileSync(new URL("../../../fixtures/documents/app.json", import.meta.url), "utf8"),
+    readFileSync(new URL("../../../fixtures/documents/apps/app.json", import.meta.url), "utf8"),
   );
   value.value.renewedAtMs = clock.clock.wallMs();
   await store.putDocument({ key, version, expected: null, value: new TextEncoder().encode(JSON.stringify(value)) });
@@ -451,7 +451,7 @@ test("a run that an app starts for another's graph belongs to that one", async (
 test("a stored schedule is fired by the app that it names", async () => {
   const { clock, store, sent, notify, start } = createSite();
   const { key, version, value } = JSON.parse(
-    readFileSync(new URL("../../../fixtures/documents/app-schedule.json", import.meta.url), "utf8"),
+    readFileSync(new URL("../../../fixtures/documents/apps/app-schedule.json", import.meta.url), "utf8"),
   );
   await (await start({ name: "shop", graphs: { notify: notify("shop") } })).stop();
   await store.putDocument({ key, version, expected: null, value: new TextEncoder().encode(JSON.stringify(value)) });

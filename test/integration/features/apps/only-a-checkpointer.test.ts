@@ -21,7 +21,7 @@ import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../..
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
+import { abandonWaits, untilPause } from "../../../support/runs/until-pause.ts";
 
 type Program = (ctx: NodeRunContext, input: string) => unknown;
 

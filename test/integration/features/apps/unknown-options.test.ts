@@ -6,7 +6,7 @@ import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
 import { collect } from "../../../support/collect.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { connectAs, tenantServerOptions } from "../../../support/tenant-clients.ts";
+import { connectAs, tenantServerOptions } from "../../../support/runs/tenant-clients.ts";
 
 async function setUp() {
   const app = await inApp({ echo: workflow("echo", async (text: string) => text) });

@@ -16,7 +16,7 @@ import {
 } from "../../../../src/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { startLoopbackService } from "../../../support/loopback-service.ts";
+import { startLoopbackService } from "../../../support/network/loopback-service.ts";
 import { pauseBriefly } from "../../../support/pause-briefly.ts";
 import { until } from "../../../support/wait.ts";
 

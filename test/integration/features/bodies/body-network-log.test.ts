@@ -6,7 +6,7 @@ import { repeatable, type WorkflowContext, workflow } from "../../../../src/mod.
 import { durableCall } from "../../../../src/sdk/ai-sdk/durable/durable-call.ts";
 import { scriptedModel } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { startLoopbackService } from "../../../support/loopback-service.ts";
+import { startLoopbackService } from "../../../support/network/loopback-service.ts";
 import { pauseBriefly } from "../../../support/pause-briefly.ts";
 
 const service = await startLoopbackService();

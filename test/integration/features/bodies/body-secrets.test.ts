@@ -4,7 +4,7 @@ import { Command, MemorySaver, type WorkflowContext, workflow } from "../../../.
 import { exportPersonalData } from "../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 
 type Context = WorkflowContext<string>;
 

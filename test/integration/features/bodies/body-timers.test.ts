@@ -3,7 +3,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { type WorkflowContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 
 type Context = WorkflowContext<string>;
 type Wait = (ms: number) => Promise<unknown>;

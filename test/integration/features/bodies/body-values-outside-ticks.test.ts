@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { raceWaits, repeatable, type WorkflowContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 
 type Context = WorkflowContext<string>;
 /** `execution` counts from 0. */

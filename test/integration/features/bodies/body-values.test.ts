@@ -7,7 +7,7 @@ import { decodeBody } from "../../../../src/storage/checkpoint/format/checkpoint
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
 import { pauseBriefly } from "../../../support/pause-briefly.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 
 type Body = (ctx: WorkflowContext<string>, input: string) => unknown;
 

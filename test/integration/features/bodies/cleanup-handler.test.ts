@@ -12,7 +12,7 @@ import {
 } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { untilPause } from "../../../support/until-pause.ts";
+import { untilPause } from "../../../support/runs/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };

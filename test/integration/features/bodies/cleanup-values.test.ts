@@ -4,7 +4,7 @@ import { MemorySaver, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { startLoopbackService } from "../../../support/loopback-service.ts";
+import { startLoopbackService } from "../../../support/network/loopback-service.ts";
 
 const read = () => [Date.now(), Math.random(), crypto.randomUUID()];
 const fail = () => Promise.reject(new Error("a bug"));

@@ -6,7 +6,7 @@ import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { startLoopbackService } from "../../../support/loopback-service.ts";
+import { startLoopbackService } from "../../../support/network/loopback-service.ts";
 import { until } from "../../../support/wait.ts";
 
 type Body = (ctx: WorkflowContext<number>) => unknown;

@@ -24,7 +24,7 @@ import { inApp } from "../../../support/in-app.ts";
 import { pauseBriefly } from "../../../support/pause-briefly.ts";
 import { run, start } from "../../../support/process.ts";
 import { sampled } from "../../../support/seed.ts";
-import { Site } from "../../../support/site.ts";
+import { Site } from "../../../support/simulation/site.ts";
 import { until, waitUntilStable } from "../../../support/wait.ts";
 import type { OneAttemptOptions } from "../one-attempt-child.ts";
 

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { entrypoint, MemorySaver, type NodeContext } from "../../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
-import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
+import { abandonWaits, untilPause } from "../../../support/runs/until-pause.ts";
 
 const thread = { threadId: "t" };
 const signals = [

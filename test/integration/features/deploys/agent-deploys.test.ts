@@ -11,8 +11,8 @@ import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { Agent, Command, MemorySaver, type Tool, tool } from "../../../../src/mod.ts";
 import { textOf } from "../../../../src/sdk/agent/messages.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { createResearchTeam } from "../../../support/agents/research-team.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
-import { createResearchTeam } from "../../../support/research-team.ts";
 import { until } from "../../../support/wait.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 

@@ -7,7 +7,7 @@ import { sleep } from "../../../../src/ports.ts";
 import { durableTurn, generateText } from "../../../../src/sdk/ai-sdk/turn/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 
 const flow = (body: (ctx: NodeRunContext) => unknown, options: object = {}) => ({
   flow: workflow({ name: "flow", ...options }, (_: string, ctx) => body(ctx)),

@@ -16,7 +16,7 @@ import {
 } from "../../../../src/mod.ts";
 import { checkCrashes, checkDeploy, scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 
 type Body = (ctx: NodeRunContext, input: string) => unknown;
 

@@ -21,7 +21,7 @@ import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-me
 import { checkCrashes, scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 import { createReplica } from "../../../support/replica.ts";
-import { hourMs, Site } from "../../../support/site.ts";
+import { hourMs, Site } from "../../../support/simulation/site.ts";
 import { until } from "../../../support/wait.ts";
 
 type Context = NodeRunContext & PatchContext;

@@ -20,7 +20,7 @@ import {
 import { type CatalogEntry, linkEquivalents, readCatalog } from "../../../../src/run/versions/graph-version-catalog.ts";
 import { obstacleToAutomaticMove, startPosition } from "../../../../src/run/versions/run-version-compatibility.ts";
 import { scriptedModel } from "../../../../src/testing/mod.ts";
-import { Site } from "../../../support/site.ts";
+import { Site } from "../../../support/simulation/site.ts";
 
 const named = { replay: "named" } as const;
 const state = { out: Annotation<unknown>() };

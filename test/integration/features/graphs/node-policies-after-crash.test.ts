@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { Command, MemorySaver, type Ports, type Saver, Send, START, StateGraph } from "../../../../src/mod.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import { crashAfterWrite, fastClockPorts } from "../../../support/crash-after-write.ts";
+import { crashAfterWrite, fastClockPorts } from "../../../support/faults/crash-after-write.ts";
 import { until } from "../../../support/wait.ts";
 import { listChannel } from "../helpers.ts";
 

@@ -12,7 +12,7 @@ import {
   untracked,
 } from "../../../../src/mod.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import { crashAfterWrite, fastClockPorts } from "../../../support/crash-after-write.ts";
+import { crashAfterWrite, fastClockPorts } from "../../../support/faults/crash-after-write.ts";
 import { until } from "../../../support/wait.ts";
 import { checkpointerModes, listChannel, thread } from "../helpers.ts";
 

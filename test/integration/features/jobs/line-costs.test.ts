@@ -5,7 +5,7 @@ import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { type JobOptions, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { encodeHead } from "../../../../src/storage/waits/lines/line-documents.ts";
-import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../support/s3/s3-memory-bucket.ts";
 import { createDeployment } from "../job-apps.ts";
 
 /** An app skips its periodic work on lines if it knows that time is virtual, so these get ordinary timers. */

@@ -16,7 +16,7 @@ import {
 } from "../../../../src/mod.ts";
 import { RunExpiry } from "../../../../src/storage/savers.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../../src/testing/mod.ts";
-import { untilPause } from "../../../support/until-pause.ts";
+import { untilPause } from "../../../support/runs/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };

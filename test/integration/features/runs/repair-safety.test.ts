@@ -20,7 +20,7 @@ import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import { createReplica } from "../../../support/replica.ts";
 import { until } from "../../../support/wait.ts";
 import { createDeployment } from "../job-apps.ts";

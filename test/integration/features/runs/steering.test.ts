@@ -17,7 +17,7 @@ import {
 import { chatHandler, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { type Script, scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
-import { type AgentKind, agentKinds, createAgentGraph } from "../../../support/agent-kinds.ts";
+import { type AgentKind, agentKinds, createAgentGraph } from "../../../support/agents/agent-kinds.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";

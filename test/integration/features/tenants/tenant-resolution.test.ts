@@ -8,7 +8,7 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.
 import { connectGraph } from "../../../../src/sdk/agent/remote/mod.ts";
 import { runClient } from "../../../../src/server/rpc/runs/client.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
-import { baseUrl, connectAs, tenantServerOptions } from "../../../support/tenant-clients.ts";
+import { baseUrl, connectAs, tenantServerOptions } from "../../../support/runs/tenant-clients.ts";
 
 const address = { namespace: ["notes"], key: "plan" };
 const item = { ...address, value: { text: "Acme's plan" } };

@@ -20,8 +20,8 @@ import { copyThread } from "../../../../src/storage/transfer/mod.ts";
 import { checkCrashes, scriptedModel, virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { inApp } from "../../../support/in-app.ts";
+import { abandonWaits, untilPause } from "../../../support/runs/until-pause.ts";
 import { sampled } from "../../../support/seed.ts";
-import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };

@@ -10,7 +10,7 @@ import {
   workflow,
 } from "../../../../src/mod.ts";
 import type { TaskWritesRequest } from "../../../../src/storage/checkpoint/saver.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import { createDeployment } from "../job-apps.ts";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { AgentmaticError, type NodeRunContext, type Saver, workflow } from "../../../../src/mod.ts";
 import { sendSignal } from "../../../../src/storage/waits/messages/send-signal.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
-import { listSignalPayloads } from "../../../support/signals.ts";
+import { listSignalPayloads } from "../../../support/runs/signals.ts";
 import { createDeployment } from "../job-apps.ts";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);

@@ -11,8 +11,8 @@ import {
 } from "../../../../src/mod.ts";
 import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
+import { abandonWaits, untilPause } from "../../../support/runs/until-pause.ts";
 import { sampled } from "../../../support/seed.ts";
-import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../../adapters/cluster/mod.ts";
 import { Annotation, type Saver, START, StateGraph } from "../../../../src/mod.ts";
 import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { harness as postgres } from "../../conformance/postgres.ts";
 import { harness as redis } from "../../conformance/redis.ts";
 import { harness as s3 } from "../../conformance/s3.ts";

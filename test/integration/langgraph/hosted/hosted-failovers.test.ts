@@ -11,7 +11,7 @@ import { pendingInterrupts } from "../../../../src/storage/checkpoint/format/dec
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { hasRunsOrState } from "../../../../src/storage/checkpoint/read/has-runs-or-state.ts";
 import { snapshotShard } from "../../../simulation/cluster/store-failovers.ts";
-import { type FailingOverThread, listFailures } from "../../../support/failover-then-crash.ts";
+import { type FailingOverThread, listFailures } from "../../../support/faults/failover-then-crash.ts";
 import { until } from "../../../support/wait.ts";
 import { executeAttempt } from "../execute-attempt.ts";
 import { State } from "../sample-graphs.ts";

@@ -21,7 +21,7 @@ import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-me
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { collect } from "../../../support/collect.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { post } from "../../langgraph-api/test-cluster.ts";
 
 const taint = "Ada-Lovelace";

@@ -20,7 +20,7 @@ import type { ToCoordinator, WorkerEndpoint } from "../../../../src/run/worker-p
 import { workerRoutes } from "../../../../src/server/rpc/worker/routes.ts";
 import { valueToJson } from "../../../../src/storage/checkpoint/codec/to-lossy-json.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import { certificate } from "../../../support/tls.ts";
+import { certificate } from "../../../support/network/tls.ts";
 import { until } from "../../../support/wait.ts";
 import { EchoEndpoint, echoWorker } from "../echo-worker.ts";
 

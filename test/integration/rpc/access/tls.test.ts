@@ -14,8 +14,8 @@ import { type ListenOptions, listen } from "../../../../adapters/host/server/rpc
 import { type Logger, silentLogger } from "../../../../src/ports.ts";
 import { workerRoutes } from "../../../../src/server/rpc/worker/routes.ts";
 import { invalidBecause, invalidField } from "../../../support/error-matchers.ts";
+import { certificate } from "../../../support/network/tls.ts";
 import { sampled } from "../../../support/seed.ts";
-import { certificate } from "../../../support/tls.ts";
 import { EchoEndpoint, toJson } from "../echo-worker.ts";
 import { cases } from "../worker-protocol-cases.ts";
 

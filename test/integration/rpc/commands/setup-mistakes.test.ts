@@ -21,8 +21,8 @@ import { bundled } from "../../../support/bundle.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { freeAddresses } from "../../../support/free-port.ts";
+import { certificate } from "../../../support/network/tls.ts";
 import { run } from "../../../support/process.ts";
-import { certificate } from "../../../support/tls.ts";
 import { until } from "../../../support/wait.ts";
 
 const token = "t".repeat(32);

@@ -6,9 +6,9 @@ import { labelsFrom, parseFlags } from "../../../../bin/worker-cli/flags.ts";
 import { resolveGraphsAndStore } from "../../../../bin/worker-cli/resolve-graphs-and-store.ts";
 import { packageVersion } from "../../../../src/util/package-version.ts";
 import { bundled } from "../../../support/bundle.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 import { type Child, run, start } from "../../../support/process.ts";
 import { waitForWorker } from "../../../support/readiness.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
 import { until } from "../../../support/wait.ts";
 
 const program = bundled("bin/agentmatic-worker.ts");

@@ -11,7 +11,7 @@ import { node } from "../../../../adapters/node/runtime.ts";
 import { serveWorker } from "../../../../adapters/worker/serve-worker.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import { silentLogger } from "../../../../src/ports.ts";
-import { certificate } from "../../../support/tls.ts";
+import { certificate } from "../../../support/network/tls.ts";
 
 const host = "127.0.0.1";
 const secret = createSecret();

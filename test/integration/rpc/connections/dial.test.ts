@@ -10,7 +10,7 @@ import { AsyncQueue } from "../../../../src/run/events/async-queue.ts";
 import type { ToWorker } from "../../../../src/run/worker-protocol-types.ts";
 import { workerRoutes } from "../../../../src/server/rpc/worker/routes.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
-import { refusingAddress, unresolvableHost } from "../../../support/unreachable.ts";
+import { refusingAddress, unresolvableHost } from "../../../support/network/unreachable.ts";
 import { EchoEndpoint, toJson } from "../echo-worker.ts";
 import { collectFrames, newRun } from "../worker-protocol-cases.ts";
 

@@ -4,7 +4,7 @@ import { TracerProvider } from "@opentelemetry/sdk-trace";
 import { afterEach, expect, test } from "vitest";
 import { setProcessContentOptions } from "../../../../adapters/host/telemetry/content-options.ts";
 import { createTelemetry, type TelemetryOptions } from "../../../../adapters/host/telemetry/telemetry.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
 
 const endpoint = { OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: `http://${refusingAddress}` };
 

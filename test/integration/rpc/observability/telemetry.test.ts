@@ -37,9 +37,9 @@ import {
   injectSpanContext,
   remoteContext,
 } from "../../../../src/run/telemetry/tracing/w3c-trace-context.ts";
-import { restoreEnvironment } from "../../../support/environment.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
-import { refusingAddress } from "../../../support/unreachable.ts";
+import { refusingAddress } from "../../../support/network/unreachable.ts";
+import { restoreEnvironment } from "../../../support/runner/environment.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 

@@ -1,6 +1,6 @@
 // Runs the Go program in test/simulation/raft/oracle, which applies histories to etcd's Raft library.
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
-import { oracleProgram } from "../../../support/etcd-raft.ts";
+import { oracleProgram } from "../../../support/etcd/etcd-raft.ts";
 import type { Event } from "./event.ts";
 import type { Hints } from "./known-differences.ts";
 

@@ -1,4 +1,4 @@
-import { EventHeap, type TimedEvent } from "../../../support/event-heap.ts";
+import { EventHeap, type TimedEvent } from "../../../support/simulation/event-heap.ts";
 
 interface Event extends TimedEvent {
   readonly run: () => void;

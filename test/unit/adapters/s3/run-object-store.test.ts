@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitAndClaim, commitFinalStep } from "../../../../src/testing/conformance/fixtures.ts";
-import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../support/s3/s3-memory-bucket.ts";
 
 const personalFields = {
   caller: "personal-caller",

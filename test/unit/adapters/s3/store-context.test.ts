@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../support/s3/s3-memory-bucket.ts";
 
 test.for([
   ["wiped", errorWith("FailedPrecondition", { reason: "not-set-up" })],

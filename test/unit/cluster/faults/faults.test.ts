@@ -7,7 +7,7 @@ import { systemPorts } from "../../../../src/ports.ts";
 import type { EventKind } from "../../../../src/run/events/run-event.ts";
 import type { Dialer, ToCoordinator, WorkerEndpoint, WorkerInfo } from "../../../../src/run/worker-protocol-types.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";
-import { collectGarbage } from "../../../support/retained-memory.ts";
+import { collectGarbage } from "../../../support/measure/retained-memory.ts";
 import { collectEvents, logs, stepsGraph, TestCluster } from "../test-cluster.ts";
 
 test("a link does not retain the frames that it has delivered", async () => {

@@ -8,7 +8,7 @@ import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { FeedRegistry, toFeedRun } from "../../../../src/storage/feed/feed-registry.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";
-import { retainedMemory } from "../../../support/retained-memory.ts";
+import { retainedMemory } from "../../../support/measure/retained-memory.ts";
 import { stepsGraph, TestCluster } from "../test-cluster.ts";
 
 const runs = 70;

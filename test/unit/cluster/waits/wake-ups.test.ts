@@ -8,7 +8,7 @@ import { anyone, pastAttempts } from "../../../../src/run/run-record.ts";
 import type { RunEnd, ToCoordinator } from "../../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { decodeValue, encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import { collectEvents, listChannel, TestCluster } from "../test-cluster.ts";
 
 const napMs = 20_000;

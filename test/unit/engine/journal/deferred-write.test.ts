@@ -9,8 +9,8 @@ import { KeyRing } from "../../../../src/storage/saver-wrappers/encryption/key-r
 import { limited } from "../../../../src/storage/saver-wrappers/size-limited-saver.ts";
 import { type VirtualPorts, virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
 import { until } from "../../../support/wait.ts";
 
 const never = new Promise<never>(() => {});

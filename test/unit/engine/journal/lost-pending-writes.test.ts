@@ -5,7 +5,7 @@ import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-me
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../../simulation/cluster/store-failovers.ts";
-import { listFailures } from "../../../support/failover-then-crash.ts";
+import { listFailures } from "../../../support/faults/failover-then-crash.ts";
 import { generator, isLong } from "../../../support/seed.ts";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);

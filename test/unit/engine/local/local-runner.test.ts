@@ -10,8 +10,8 @@ import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-me
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
-import { queueManyRuns } from "../../../support/queue-many-runs.ts";
-import { retainedMemory } from "../../../support/retained-memory.ts";
+import { retainedMemory } from "../../../support/measure/retained-memory.ts";
+import { queueManyRuns } from "../../../support/runs/queue-many-runs.ts";
 import { until } from "../../../support/wait.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { dagreLayout } from "../../../../src/engine/picture/layout/dagre-layout.ts";
 import { fallbackLayout } from "../../../../src/engine/picture/layout/fallback-layout.ts";
 import { routeEdges } from "../../../../src/engine/picture/layout/route-edges.ts";
-import { ReadCounter } from "../../../support/read-counter.ts";
+import { ReadCounter } from "../../../support/measure/read-counter.ts";
 
 /** Lays out a graph with two edges per node, and counts how often nodes and edges are read. */
 function countReads(length: number): number {

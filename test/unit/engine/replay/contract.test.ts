@@ -4,7 +4,7 @@ import { sleep } from "../../../../src/ports.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { untilPause } from "../../../support/until-pause.ts";
+import { untilPause } from "../../../support/runs/until-pause.ts";
 import { dayMs, type Program, refusedWith, retryPolicy, TestThread } from "./test-thread.ts";
 
 describe("identity", () => {

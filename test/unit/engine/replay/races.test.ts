@@ -10,7 +10,7 @@ import {
 } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
-import { Site } from "../../../support/site.ts";
+import { Site } from "../../../support/simulation/site.ts";
 import { dayMs, type Program, refusedWith, TestThread } from "./test-thread.ts";
 
 const resolveAfter = <T>({ ports }: NodeRunContext, ms: number, value: T) =>

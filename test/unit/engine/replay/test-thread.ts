@@ -9,7 +9,7 @@ import {
 import { type VirtualPorts, virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
+import { abandonWaits, untilPause } from "../../../support/runs/until-pause.ts";
 
 export type Program = (ctx: NodeRunContext) => unknown;
 type Options = Partial<EntrypointOptions>;

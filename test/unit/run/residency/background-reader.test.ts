@@ -11,7 +11,7 @@ import { RunsService } from "../../../../src/server/runs-service/runs-service.ts
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { runMigrationSteps } from "../../../../src/upgrade/run-migration-steps.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";
-import { interceptSaver } from "../../../support/intercept-saver.ts";
+import { interceptSaver } from "../../../support/faults/intercept-saver.ts";
 import { TestCluster } from "../../cluster/test-cluster.ts";
 
 const [eu, us] = ["eu-west-1", "us-east-1"];

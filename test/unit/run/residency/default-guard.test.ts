@@ -9,8 +9,8 @@ import { Agent, Annotation, MemorySaver, mcpTools, START, StateGraph, tool, work
 import { durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { startRecordingServer } from "../../../support/network/recording-server.ts";
 import { pauseBriefly } from "../../../support/pause-briefly.ts";
-import { startRecordingServer } from "../../../support/recording-server.ts";
 import { until } from "../../../support/wait.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 

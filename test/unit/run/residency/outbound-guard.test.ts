@@ -25,7 +25,7 @@ import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { startRecordingServer } from "../../../support/recording-server.ts";
+import { startRecordingServer } from "../../../support/network/recording-server.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 
 expectWarnings("the request was not sent", "compatibility: maxOutputTokens");

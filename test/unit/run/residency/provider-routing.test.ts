@@ -7,7 +7,7 @@ import { checkLangChainModel } from "../../../../src/run/residency/langchain/che
 import { HostRegions } from "../../../../src/run/residency/outbound/host-regions.ts";
 import { scriptedModel } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { startRecordingServer } from "../../../support/recording-server.ts";
+import { startRecordingServer } from "../../../support/network/recording-server.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 
 expectWarnings("the request was not sent");

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { createReactAgent, MemorySaver, type Ports, tool } from "../../../../src/mod.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
-import { crashAfterWrite, fastClockPorts } from "../../../support/crash-after-write.ts";
+import { crashAfterWrite, fastClockPorts } from "../../../support/faults/crash-after-write.ts";
 import { until } from "../../../support/wait.ts";
 import { scripted, toolCallPart } from "./model-helpers.ts";
 

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { MemorySaver, tool } from "../../../../src/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
-import { agentKinds, commitsLate, createAgentGraph, declareDeviations } from "../../../support/agent-kinds.ts";
+import { agentKinds, commitsLate, createAgentGraph, declareDeviations } from "../../../support/agents/agent-kinds.ts";
 import { TestChat } from "./test-chat.ts";
 
 const common = { description: "A tool.", input: z.object({}) };

@@ -6,7 +6,7 @@ import { MemorySaver } from "../../../../src/mod.ts";
 import { tool as ownTool } from "../../../../src/sdk/agent/tools/tool.ts";
 import { type ChatHandlerOptions, chatHandler, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
-import { agentKinds, createAgentGraph } from "../../../support/agent-kinds.ts";
+import { agentKinds, createAgentGraph } from "../../../support/agents/agent-kinds.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 import { TestChat } from "./test-chat.ts";

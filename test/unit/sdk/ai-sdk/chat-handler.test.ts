@@ -29,7 +29,7 @@ import {
   commitsLate,
   createAgentGraph,
   declareDeviations,
-} from "../../../support/agent-kinds.ts";
+} from "../../../support/agents/agent-kinds.ts";
 import { inApp } from "../../../support/in-app.ts";
 import { api, TestChat } from "./test-chat.ts";
 

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { MemorySaver, tool } from "../../../../src/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
-import { agentKinds, createAgentGraph } from "../../../support/agent-kinds.ts";
+import { agentKinds, createAgentGraph } from "../../../support/agents/agent-kinds.ts";
 import { api } from "./test-chat.ts";
 
 test.each(agentKinds)(

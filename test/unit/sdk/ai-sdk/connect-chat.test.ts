@@ -9,9 +9,9 @@ import { type ChatSyncState, type ConnectChatOptions, connectChat } from "../../
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../../src/testing/mod.ts";
+import { createResearchTeam } from "../../../support/agents/research-team.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { createResearchTeam } from "../../../support/research-team.ts";
 import { replayable } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 import { api, TestChat } from "./test-chat.ts";

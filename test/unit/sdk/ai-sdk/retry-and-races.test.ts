@@ -12,7 +12,7 @@ import { RunsService } from "../../../../src/server/runs-service/runs-service.ts
 import { RunExpiry } from "../../../../src/storage/retention/expiry/run-expiry.ts";
 import { type Script, scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
-import { type AgentKind, agentKinds, createAgentGraph } from "../../../support/agent-kinds.ts";
+import { type AgentKind, agentKinds, createAgentGraph } from "../../../support/agents/agent-kinds.ts";
 import { portsAt } from "../../../support/data-api.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
 import { errorWith } from "../../../support/error-matchers.ts";

@@ -15,7 +15,7 @@ import { InProcessCluster } from "../../../integration/features/in-process-clust
 import { openDataApi } from "../../../support/data-api.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { untilPause } from "../../../support/until-pause.ts";
+import { untilPause } from "../../../support/runs/until-pause.ts";
 import { api, TestChat } from "./test-chat.ts";
 
 const thread = { threadId: "c1" };

@@ -11,7 +11,7 @@ import {
   commitsLate,
   createAgentGraph,
   declareDeviations,
-} from "../../../support/agent-kinds.ts";
+} from "../../../support/agents/agent-kinds.ts";
 import { api, TestChat } from "./test-chat.ts";
 
 const eventually = <T>(read: () => T) => expect.poll(read, { timeout: 10_000, interval: 10 });

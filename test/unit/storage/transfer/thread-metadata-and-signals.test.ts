@@ -4,7 +4,7 @@ import { encodeThreadRecord, loadThreadRecord } from "../../../../src/run/store/
 import { copyThread, exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
 import { readSignals } from "../../../../src/storage/waits/messages/stored-messages.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { untilPause } from "../../../support/until-pause.ts";
+import { untilPause } from "../../../support/runs/until-pause.ts";
 
 const thread = { threadId: "t" };
 const record = { metadata: { owner: "mia" }, caller: "mia", createdAtMs: 1, updatedAtMs: 1 };

@@ -118,7 +118,7 @@ test("a head with all of its holders gets pages at its next hand-over", async ()
 
 test("reads a stored head with pages, and goes on if a failover has lost one", async () => {
   const store = new MemorySaver();
-  const fixture = readFileSync(new URL("../../../fixtures/documents/line-pages.json", import.meta.url), "utf8");
+  const fixture = readFileSync(new URL("../../../fixtures/documents/waits/line-pages.json", import.meta.url), "utf8");
   for (const { value, ...document } of JSON.parse(fixture))
     await store.putDocument({ ...document, expected: null, value: new TextEncoder().encode(JSON.stringify(value)) });
   expect(await readHolders(store, "l")).toEqual(["a", "b", "c", "d"]);

@@ -10,7 +10,7 @@ import { erase } from "../../../../src/storage/savers.ts";
 import { sendSignal } from "../../../../src/storage/waits/messages/send-signal.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { migrate } from "../../../support/migrate.ts";
-import { listSignalPayloads } from "../../../support/signals.ts";
+import { listSignalPayloads } from "../../../support/runs/signals.ts";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);
 const send = (store: MemorySaver, payload: unknown, options: SignalOptions = {}, runId?: string) =>
@@ -71,7 +71,7 @@ test("erasure and deletion cover the signals of a thread that never started", as
 test("the signals of an inbox with a page, as release 0.8 stored it, keep their order", async () => {
   const store = new MemorySaver();
   const documents = JSON.parse(
-    readFileSync(new URL("../../../fixtures/documents/signal-pages.json", import.meta.url), "utf8"),
+    readFileSync(new URL("../../../fixtures/documents/waits/signal-pages.json", import.meta.url), "utf8"),
   );
   for (const [key, text] of Object.entries<string>(documents))
     await store.putDocument({ key, version: "1", expected: null, value: new TextEncoder().encode(text) });

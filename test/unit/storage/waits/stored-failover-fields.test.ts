@@ -6,10 +6,10 @@ import { runSpecFromJson } from "../../../../src/storage/checkpoint/codec/run-sp
 import type { Child } from "../../../../src/storage/waits/children/child-log-state.ts";
 import { isForLostCall } from "../../../../src/storage/waits/children/late-admissions.ts";
 import { migrate } from "../../../support/migrate.ts";
-import { listSignalPayloads } from "../../../support/signals.ts";
+import { listSignalPayloads } from "../../../support/runs/signals.ts";
 
 const fixture: { documents: Record<string, string>; childSpec: string } = JSON.parse(
-  readFileSync(new URL("../../../fixtures/documents/failover-fields.json", import.meta.url), "utf8"),
+  readFileSync(new URL("../../../fixtures/documents/waits/failover-fields.json", import.meta.url), "utf8"),
 );
 
 async function openStore(): Promise<MemorySaver> {

@@ -7,7 +7,7 @@ import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { inApp } from "../../../support/in-app.ts";
-import { listSignalPayloads } from "../../../support/signals.ts";
+import { listSignalPayloads } from "../../../support/runs/signals.ts";
 
 test("a store is in doubt if it cannot name its incarnation, and for ten minutes after a change", async () => {
   const ports = virtualPorts();

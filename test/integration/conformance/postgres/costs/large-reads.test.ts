@@ -9,7 +9,7 @@ import { handOff } from "../../../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../../../src/run/request/build-run-spec.ts";
 import { clearContentCaches } from "../../../../../src/util/content-caches.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
-import { startPgBouncer } from "../../../../support/pgbouncer.ts";
+import { startPgBouncer } from "../../../../support/postgres/pgbouncer.ts";
 import { until } from "../../../../support/wait.ts";
 import { PostgresFixture } from "../fixture.ts";
 

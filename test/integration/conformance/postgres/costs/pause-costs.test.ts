@@ -5,8 +5,8 @@ import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { type NodeRunContext, workflow } from "../../../../../src/mod.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
+import { interceptSaver } from "../../../../support/faults/intercept-saver.ts";
 import { inApp } from "../../../../support/in-app.ts";
-import { interceptSaver } from "../../../../support/intercept-saver.ts";
 import { PostgresFixture } from "../fixture.ts";
 
 /** Heartbeats and polls serve all runs at once. */

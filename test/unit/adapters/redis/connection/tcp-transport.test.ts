@@ -7,7 +7,7 @@ import { TcpTransport } from "../../../../../adapters/redis/connection/tcp-trans
 import { RedisSaver } from "../../../../../adapters/redis/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
 import { VirtualClock } from "../../../../../src/testing/virtual-clock.ts";
-import { refusingAddress } from "../../../../support/unreachable.ts";
+import { refusingAddress } from "../../../../support/network/unreachable.ts";
 import { until } from "../../../../support/wait.ts";
 
 const attempts = 10;

@@ -4,7 +4,7 @@ import { S3Saver } from "../../../../../adapters/s3/mod.ts";
 import { admitAndClaim, commitFinalStep, commitStep } from "../../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../../src/testing/virtual-clock.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
-import { MemoryBucket } from "../../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../../support/s3/s3-memory-bucket.ts";
 import { replayable } from "../../../../support/seed.ts";
 
 test("sets up and writes to a bucket that allows one write per second per key", () =>

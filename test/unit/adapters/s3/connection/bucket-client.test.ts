@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { BucketClient } from "../../../../../adapters/s3/connection/bucket-client.ts";
 import { sleep } from "../../../../../src/ports.ts";
 import { virtualPorts } from "../../../../../src/testing/virtual-clock.ts";
-import { MemoryBucket } from "../../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../../support/s3/s3-memory-bucket.ts";
 
 const timeoutMs = 1_000;
 const codeOf = (call: Promise<unknown>) =>

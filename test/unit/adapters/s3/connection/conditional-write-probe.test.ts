@@ -6,7 +6,7 @@ import { probeConditionalWrites } from "../../../../../adapters/s3/connection/co
 import { sleep } from "../../../../../src/ports.ts";
 import { virtualPorts } from "../../../../../src/testing/virtual-clock.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
-import { MemoryBucket } from "../../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../../support/s3/s3-memory-bucket.ts";
 
 interface Endpoint {
   /** The endpoint ignores this condition if the key was written less than `requestMs` ago. */

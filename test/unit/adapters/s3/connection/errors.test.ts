@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { toSaverError } from "../../../../../adapters/s3/connection/errors.ts";
 import { S3Saver } from "../../../../../adapters/s3/mod.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
-import { refusingAddress } from "../../../../support/unreachable.ts";
+import { refusingAddress } from "../../../../support/network/unreachable.ts";
 
 test("names the system error of a refused connection", async () => {
   const client = new S3Client({

@@ -5,8 +5,8 @@ import { HeadStore } from "../../../../../adapters/s3/head/head-store.ts";
 import { S3Keys } from "../../../../../adapters/s3/keys.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
 import { newSpec } from "../../../../../src/testing/conformance/fixtures.ts";
+import { FakeS3Server } from "../../../../support/s3/s3-fake-server.ts";
 import { clientOf } from "../../../../support/s3.ts";
-import { FakeS3Server } from "../../../../support/s3-fake-server.ts";
 
 function openHeadStore({ endpoint }: FakeS3Server): HeadStore {
   const url = new URL(endpoint);

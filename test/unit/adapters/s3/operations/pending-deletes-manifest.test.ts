@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { S3Saver } from "../../../../../adapters/s3/mod.ts";
 import { AgentmaticError } from "../../../../../src/errors.ts";
 import { admitAndClaim, bytes, commitStep, finishOf } from "../../../../../src/testing/conformance/fixtures.ts";
-import { MemoryBucket } from "../../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../../support/s3/s3-memory-bucket.ts";
 
 const removals: Readonly<Record<string, (saver: S3Saver) => Promise<unknown>>> = {
   deleteThread: (saver) => saver.deleteThread("thread"),

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { S3Saver } from "../../../../../adapters/s3/mod.ts";
 import { adopt } from "../../../../../src/run/lifecycle/state-transitions.ts";
 import { admitRun, endState } from "../../../../../src/testing/conformance/fixtures.ts";
-import { MemoryBucket } from "../../../../support/s3-memory-bucket.ts";
+import { MemoryBucket } from "../../../../support/s3/s3-memory-bucket.ts";
 
 test("updates a run that this process deleted and another process admitted again", async () => {
   const objects = new MemoryBucket();

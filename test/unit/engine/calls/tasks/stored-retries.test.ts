@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, Annotation, StateGraph, tool, workflow } from "../../../../../src/mod.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
-import { abandonWaits } from "../../../../support/until-pause.ts";
+import { abandonWaits } from "../../../../support/runs/until-pause.ts";
 import { dayMs, type Program, TestThread } from "../../replay/test-thread.ts";
 
 /** The unit of the times below. A run in memory renews its lease, which makes longer ones slow to simulate. */

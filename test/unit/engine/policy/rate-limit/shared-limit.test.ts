@@ -6,7 +6,7 @@ import { AgentmaticError, MemorySaver } from "../../../../../src/mod.ts";
 import { sleep, systemPorts } from "../../../../../src/ports.ts";
 import { SimCluster, SimProcess, Simulator } from "../../../../simulation/cluster/simulated-cluster.ts";
 import { invalidField } from "../../../../support/error-matchers.ts";
-import { rateLimitExcess } from "../../../../support/rate-limit-excess.ts";
+import { rateLimitExcess } from "../../../../support/measure/rate-limit-excess.ts";
 import { replayable } from "../../../../support/seed.ts";
 
 interface Member {

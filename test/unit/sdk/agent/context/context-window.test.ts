@@ -12,7 +12,7 @@ import {
   tool,
 } from "../../../../../src/mod.ts";
 import { scriptedModel, toolCall } from "../../../../../src/testing/mod.ts";
-import { type AgentKind, agentKinds, createAgentGraph } from "../../../../support/agent-kinds.ts";
+import { type AgentKind, agentKinds, createAgentGraph } from "../../../../support/agents/agent-kinds.ts";
 import { invalidField, nodeFailedWith } from "../../../../support/error-matchers.ts";
 
 const rejection = (message: string) => Object.assign(new Error(message), { statusCode: 400 });

@@ -4,9 +4,9 @@ import { afterEach, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { Agent, createReactAgent, MemorySaver, tool } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
+import { byTurn, ModelServer, type Script } from "../../../../support/agents/model-server.ts";
 import { collect } from "../../../../support/collect.ts";
 import { errorWith, invalidField, mentioning } from "../../../../support/error-matchers.ts";
-import { byTurn, ModelServer, type Script } from "../../../../support/model-server.ts";
 import { until } from "../../../../support/wait.ts";
 
 const servers: ModelServer[] = [];

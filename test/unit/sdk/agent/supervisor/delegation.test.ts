@@ -13,9 +13,9 @@ import {
 import { textOf } from "../../../../../src/sdk/agent/messages.ts";
 import { chatHandler } from "../../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../../src/testing/mod.ts";
+import { createResearchTeam } from "../../../../support/agents/research-team.ts";
 import { errorWith, invalidField } from "../../../../support/error-matchers.ts";
 import { inApp } from "../../../../support/in-app.ts";
-import { createResearchTeam } from "../../../../support/research-team.ts";
 import { until } from "../../../../support/wait.ts";
 import { api, TestChat } from "../../ai-sdk/test-chat.ts";
 

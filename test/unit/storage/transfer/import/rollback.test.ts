@@ -11,7 +11,7 @@ import { copyThread, exportThread, importThread } from "../../../../../src/stora
 import { admitRun } from "../../../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../../../src/util/override-methods.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
-import { queueManyRuns } from "../../../../support/queue-many-runs.ts";
+import { queueManyRuns } from "../../../../support/runs/queue-many-runs.ts";
 import { until } from "../../../../support/wait.ts";
 
 const [eu, us] = ["eu-west-1", "us-east-1"];
