@@ -12,7 +12,7 @@ import { readDocumentVersion, retryOnConflict } from "../../../run/store/documen
 import { clearContentCaches } from "../../../util/content-caches.ts";
 import type { Saver } from "../saver.ts";
 
-/** One graph's entries in a cache. Keep one instance for as long as the graph lives. */
+/** One graph's entries in a cache. Keep one instance for as long as the cache lives. */
 export interface ErasableCache {
   /** Deletes the entries. A shared cache may skip that if another process already did so for this erasure. */
   clear(erasureId: string): Promise<void>;

@@ -13,6 +13,7 @@ import { erase } from "../../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
 import { clearContentCaches } from "../../../../../src/util/content-caches.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
+import { collectGarbage } from "../../../../support/measure/retained-memory.ts";
 import { replayable } from "../../../../support/seed.ts";
 
 beforeEach(clearContentCaches);
@@ -98,7 +99,23 @@ test("an idle application without a watcher drops erased node results, and polls
   read.mockClear().mockRejectedValue(closedStoreError("test"));
   await ports.advance(3_600_000);
   expect(read).toHaveBeenCalledTimes(1);
-  // Using the graph here keeps it from being garbage-collected during the test.
+});
+
+test("an erasure empties a cache that has outlived its graph", async () => {
+  const [checkpointer, cache] = [new MemorySaver(), new InMemoryCache()];
+  const set = vi.spyOn(cache, "set");
+  const handleRequest = () =>
+    new StateGraph({ text: Annotation<string>() })
+      .addNode("work", () => ({ text: "diagnosis" }), { cachePolicy: {} })
+      .addEdge(START, "work")
+      .compile({ checkpointer, cache })
+      .invoke({}, { threadId: "t" });
+  await handleRequest();
+  const [key] = set.mock.calls[0]!;
+  await collectGarbage();
+  expect(await cache.get(key)).toBeDefined();
+  await erase(checkpointer, { user: "mia" });
+  expect(await cache.get(key)).toBeUndefined();
 });
 
 test("the erasing process empties its own at once", async () => {
