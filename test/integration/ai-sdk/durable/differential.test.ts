@@ -22,7 +22,8 @@ const seeds = (count: number) =>
 const name = "generated";
 
 describe.each<Mode>(["generate", "stream"])("%s", (mode) => {
-  test.each(seeds(10))("in process, seed %i", async (seed) => {
+  // In the added seed, a browser's result follows an automatic denial in the same step.
+  test.each([...seeds(10), 523_014_151_007])("in process, seed %i", async (seed) => {
     const generated = generateAgent(seed);
     const agent = durable(generated.agent, { name, checkpointer: new MemorySaver() });
     // Odd seeds keep the history on a thread. The others send all of it with each call, as the plain agent needs.

@@ -212,7 +212,14 @@ function toOpenMessages(
     if (!mayHaveRun || [...known, ...added].some((part) => part.toolCallId === toolCallId)) return [];
     return { type: "tool-result", toolCallId, toolName, output: explainMissingResult(toolCallId, undefined, []) };
   });
-  return [toModelMessage(response), { role: "tool", content: [...known, ...lostResults, ...added] }] as ModelMessage[];
+  // The SDK streams every denial in the last message, so one that already has its result goes into a message before it.
+  const reported = known.filter(({ approved, approvalId }) => {
+    const request = approved === false && approvalRequests.find((each) => each.approvalId === approvalId);
+    return request && known.some((part) => part.toolCallId === request.toolCallId);
+  });
+  const last = [...known.filter((part) => !reported.includes(part)), ...lostResults, ...added];
+  const contents = reported.length > 0 ? [reported, last] : [last];
+  return [toModelMessage(response), ...contents.map((content) => ({ role: "tool", content }))] as ModelMessage[];
 }
 
 function partsOf(messages: readonly { readonly content: readonly Part[] }[]): Part[] {
